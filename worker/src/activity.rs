@@ -1,12 +1,12 @@
-//! Samples what the tasks of a failing site are doing: their CPU use, and the servers for which they wait. The leader
-//! selects the tasks, and no timer runs while it selects none.
+//! Samples what the tasks of a failing site are doing: their CPU use, the servers for which they wait, and the errors
+//! that they log. The leader selects the tasks, and no timer runs while it selects none.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use shoal_engine::{ContainerUsage, Engine};
 use shoal_network::WaitObserver;
-use shoal_proto::model::{AssignmentSet, PeerWait, TaskActivity, TaskId, TaskLoad, TaskState};
+use shoal_proto::model::{AssignmentSet, LoggedError, PeerWait, TaskActivity, TaskId, TaskLoad, TaskState};
 use shoal_spawn::spawn_blocking;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -14,7 +14,9 @@ use tokio::time::{Instant, sleep};
 use crate::executor::task_of;
 use crate::limits::{
     ACTIVITY_PAUSE_FACTOR, ACTIVITY_PERIOD, ACTIVITY_SAMPLES, ACTIVITY_TASKS_MAX, BUSY_CPUS, IDLE_CPUS,
+    LOGGED_ERROR_PERIOD,
 };
+use crate::logged_errors;
 
 /// Runs until the future is dropped.
 pub(crate) async fn sample_activity(
@@ -85,6 +87,8 @@ async fn sample(
 struct Window {
     observer: WaitObserver,
     samples: VecDeque<Sample>,
+    logged_error: Option<LoggedError>,
+    log_read_at: Option<Instant>,
 }
 
 struct Sample {
@@ -112,6 +116,11 @@ impl Window {
             is_paused: container.paused,
             waits,
         });
+        let is_log_due = self.log_read_at.is_none_or(|at| at.elapsed() >= LOGGED_ERROR_PERIOD);
+        if is_log_due && let Some(log) = &container.record.log.path {
+            self.logged_error = logged_errors::repeated(log, shoal_engine::events::now());
+            self.log_read_at = Some(Instant::now());
+        }
     }
 
     fn push(&mut self, sample: Sample) {
@@ -130,6 +139,7 @@ impl Window {
             task,
             load: self.load()?,
             wait: self.main_wait(),
+            logged_error: self.logged_error,
         })
     }
 

@@ -22,6 +22,7 @@ mod image_collection;
 mod limits;
 mod load;
 mod log_archive;
+mod logged_errors;
 mod moves;
 mod peer_images;
 mod proxy;

@@ -258,6 +258,17 @@ pub(crate) const BUSY_CPUS: f64 = 0.3;
 /// A task is idle below this average use of CPUs, which leaves room for health checks and new connections.
 pub(crate) const IDLE_CPUS: f64 = 0.05;
 
+/// The end of a log that is searched for known errors. It has room for a long stack trace.
+pub(crate) const LOGGED_ERROR_BYTES: u64 = 32 << 10;
+/// Older lines do not count. This spans two probes of a failing site, or the retries of a health check.
+pub(crate) const LOGGED_ERROR_AGE_MAX: Duration = Duration::from_secs(60);
+/// The last lines in which an error explains an exit. They leave room for the messages of a shutdown.
+pub(crate) const LOGGED_ERROR_LAST_LINES: usize = 8;
+/// How often a running task must have logged an error.
+pub(crate) const LOGGED_ERROR_REPEATS: usize = 2;
+/// How often the log of a failing site's task is searched.
+pub(crate) const LOGGED_ERROR_PERIOD: Duration = Duration::from_secs(5);
+
 /// How often the counts of a canary are reported.
 pub(crate) const CANARY_PERIOD: Duration = Duration::from_millis(250);
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cidr, GenericResources, Labels, Listening, Meta, Mount, NetworkId, NodeId, PortConfig, Route, ServiceId,
-    ServiceRoutes, TaskId, TaskReason, TaskSpec, Timestamp, Version, old_messages,
+    Cidr, GenericResources, Labels, Listening, LoggedError, Meta, Mount, NetworkId, NodeId, PortConfig, Route,
+    ServiceId, ServiceRoutes, TaskId, TaskReason, TaskSpec, Timestamp, Version, old_messages,
 };
 
 /// A task in the state store.
@@ -243,6 +243,9 @@ pub struct TaskExit {
     pub code: i32,
     /// The kernel's OOM killer killed the container.
     pub oom_killed: bool,
+    /// The error with which its log ends. Added in format version 17.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logged_error: Option<LoggedError>,
 }
 
 /// The observed state of a task's published ports.

@@ -1,10 +1,10 @@
-//! What the tasks of a failing site are doing, as their nodes see it from outside. It is never stored.
+//! What the tasks of a failing site are doing, as their nodes see it. It is never stored.
 
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::TaskId;
+use super::{LoggedError, TaskId};
 
 /// One task's last half minute.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,6 +13,9 @@ pub struct TaskActivity {
     pub load: TaskLoad,
     /// What the task has mostly waited for while its own clients waited.
     pub wait: Option<PeerWait>,
+    /// The error that the task keeps logging.
+    #[serde(default)]
+    pub logged_error: Option<LoggedError>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -246,6 +246,7 @@ impl Kernel {
         let exit = TaskExit {
             code,
             oom_killed: false,
+            logged_error: None,
         };
         let exit = ContainerExit {
             exit,

@@ -96,8 +96,8 @@ pub use host_usage::{HostCpu, HostMemory, InterfaceCounters, TrafficCounters, ho
 pub use kept_layers::{EarlierFiles, KeptLayer, KeptLayers};
 pub use lifecycle::WaitFor;
 pub use logs::{
-    LogPattern, LogPatternError, LogQuery, LogRecord, OutputStream, log_size, read_log_backwards, read_log_file,
-    rotated_log_path,
+    LogPattern, LogPatternError, LogQuery, LogRecord, OutputStream, log_size, read_log_backwards, read_log_end,
+    read_log_file, rotated_log_path,
 };
 pub use meter::NetworkUsage;
 pub use move_manifest::{FinalState, MoveContent, MoveManifest, MoveStage};

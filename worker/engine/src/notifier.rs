@@ -2,6 +2,7 @@
 //! holds the owner's listener, and calls it without holding a lock.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use shoal_proto::model::ContainerKey;
@@ -12,7 +13,11 @@ use crate::ExitInfo;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notification {
     /// Delivered before a stop request for the container returns.
-    Exited(ExitInfo),
+    Exited {
+        exit: ExitInfo,
+        /// The container's log file, if it has one.
+        log: Option<PathBuf>,
+    },
     Healthy,
     /// Carries the first and the last line of the failed check's output.
     Unhealthy(String),

@@ -141,8 +141,11 @@ impl KeeperEvents {
         // Notify a supervising client before the state changes, so that it knows the exit status when its stop request
         // returns.
         if view.record.owner == Owner::Client {
-            self.notifier
-                .notify(view.record.key, Notification::Exited(exit.clone()));
+            let exited = Notification::Exited {
+                exit: exit.clone(),
+                log: view.record.log.path.clone(),
+            };
+            self.notifier.notify(view.record.key, exited);
         } else if view.state.is_running() {
             self.release_endpoint(id);
         }
@@ -247,7 +250,7 @@ impl KeeperEvents {
             self.containers.unreadable().record_exit(&id, exit.clone(), |owner| {
                 self.mounts.release_mounts(&id);
                 if let Some(key) = owner {
-                    self.notifier.notify(key, Notification::Exited(exit));
+                    self.notifier.notify(key, Notification::Exited { exit, log: None });
                 }
             });
         }

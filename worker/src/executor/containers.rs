@@ -1,5 +1,6 @@
 //! Connects the agent to the container engine: runs the containers of tasks and reads their logs.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ use super::task_spec::{SERVICE_LABEL, container_spec, task_of};
 use super::traits::{Containers, CreateRequest, ExistingContainer, Started};
 use crate::confinement::{confine, mount_socket};
 use crate::log_archive::LogArchive;
+use crate::logged_errors;
 use crate::session::{Lines, LogSource};
 
 /// Implements [`Containers`] and [`LogSource`] with the engine, which marks a task's container as `Owner::Client`.
@@ -128,9 +130,9 @@ impl Containers for TaskContainers {
         self.engine.set_listener(move |key, notification| {
             let task = task_of(key);
             let input = match notification {
-                Notification::Exited(exit) => Input::ContainerExited {
+                Notification::Exited { exit, log } => Input::ContainerExited {
                     task,
-                    exit: container_exit(&exit),
+                    exit: container_exit(&exit, log.as_deref()),
                 },
                 Notification::Healthy => Input::Healthy { task },
                 Notification::Unhealthy(reason) => Input::Unhealthy { task, reason },
@@ -160,7 +162,7 @@ impl Containers for TaskContainers {
                         healthy,
                     }
                 }
-                RunState::Exited(exit) => AdoptedState::Exited(container_exit(&exit)),
+                RunState::Exited(exit) => AdoptedState::Exited(container_exit(&exit, None)),
                 RunState::Lost => AdoptedState::Lost,
                 RunState::Removed { .. } => continue,
             };
@@ -366,7 +368,9 @@ fn health_of(engine: &Engine, container: &str) -> HealthStatus {
     engine.health(container).unwrap_or_default().status
 }
 
-fn container_exit(exit: &ExitInfo) -> ContainerExit {
+/// Blocks if it is given the container's log.
+fn container_exit(exit: &ExitInfo, log: Option<&Path>) -> ContainerExit {
+    let logged_error = log.and_then(|log| logged_errors::before_exit(log, exit));
     let ExitInfo {
         code,
         oom_killed,
@@ -376,7 +380,11 @@ fn container_exit(exit: &ExitInfo) -> ContainerExit {
         ..
     } = *exit;
     ContainerExit {
-        exit: TaskExit { code, oom_killed },
+        exit: TaskExit {
+            code,
+            oom_killed,
+            logged_error,
+        },
         signal,
         started_at,
         finished_at,

@@ -499,6 +499,7 @@ mod tests {
         task.status.exit = code.map(|code| TaskExit {
             code,
             oom_killed: false,
+            logged_error: None,
         });
         for_rejected(&tables, &spec, &task).unwrap_or_else(|| for_failed(&tables, &spec, &task, &[]))
     }

@@ -343,6 +343,7 @@ fn next_status(task: &Task, image: &str, now: Timestamp) -> Option<TaskStatus> {
                 exit: Some(TaskExit {
                     code,
                     oom_killed: false,
+                    logged_error: None,
                 }),
                 ..TaskStatus::new(TaskState::Failed, "", now)
             });
@@ -351,6 +352,7 @@ fn next_status(task: &Task, image: &str, now: Timestamp) -> Option<TaskStatus> {
             let exit = Some(TaskExit {
                 code: 137,
                 oom_killed: image.contains("leak"),
+                logged_error: None,
             });
             let error = format!("dockerexec: unhealthy container: {HEALTH_OUTPUT}");
             return Some(TaskStatus {

@@ -165,6 +165,7 @@ fn exited(state: TaskState, code: i32, now: Timestamp) -> TaskStatus {
     let exit = Some(TaskExit {
         code,
         oom_killed: false,
+        logged_error: None,
     });
     TaskStatus {
         exit,

@@ -190,7 +190,11 @@ pub(crate) fn publish_port(set: &mut AssignmentSet, port: u16) {
 pub(crate) fn exit(code: i32, oom_killed: bool, ms: i64) -> ContainerExit {
     let signal = (code > 128).then_some(code - 128);
     ContainerExit {
-        exit: TaskExit { code, oom_killed },
+        exit: TaskExit {
+            code,
+            oom_killed,
+            logged_error: None,
+        },
         signal,
         started_at: at(1),
         finished_at: at(ms),

@@ -559,7 +559,8 @@ impl Lifecycle {
                 started_at,
                 ..ExitInfo::unobserved("the container was removed")
             };
-            self.notifier.notify(view.record.key, Notification::Exited(exit));
+            self.notifier
+                .notify(view.record.key, Notification::Exited { exit, log: None });
         }
         if removal != Removal::AfterExit {
             return self.free_resources(id, removal);

@@ -4,6 +4,7 @@
 //! rotations. Log drivers that send lines to a collector or a plugin are readers too (`shipper`), so no container waits
 //! for one.
 
+mod end;
 mod files;
 mod join;
 mod line;
@@ -13,6 +14,7 @@ mod plugin;
 mod reader;
 mod shipper;
 
+pub use end::read_log_end;
 pub use files::{log_size, numbered as rotated_log_path, read_log_backwards};
 pub use line::{LogRecord, OutputStream};
 pub use pattern::{LogPattern, LogPatternError};

@@ -362,6 +362,7 @@ fn exit(code: i32) -> ContainerExit {
         exit: TaskExit {
             code,
             oom_killed: false,
+            logged_error: None,
         },
         signal: None,
         started_at: Timestamp(1),

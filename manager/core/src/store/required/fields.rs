@@ -105,7 +105,7 @@ checked_fields! {
     TaskStatus {
         timestamp, state, message, error, stored_reason, container_id, pid, exit, ports, draining, ran_from, was_healthy
     }
-    TaskExit { code, oom_killed }
+    TaskExit { code, oom_killed, logged_error }
     PortStatus { ports, host_address, listening, routed }
     NetworkAttachment { network, address, aliases }
 

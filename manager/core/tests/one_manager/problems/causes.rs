@@ -47,6 +47,7 @@ pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
     let exit = Some(TaskExit {
         code: 137,
         oom_killed: false,
+        logged_error: None,
     });
     TaskStatus {
         exit: if image == "error-exec-no-code" { None } else { exit },

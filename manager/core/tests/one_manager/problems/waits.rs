@@ -74,6 +74,7 @@ fn fail_with(swarm: &mut Swarm, fault: ProbeFault, services: &[(&str, TaskLoad, 
                 task: task(swarm, name).id,
                 load: *load,
                 wait: *wait,
+                logged_error: None,
             });
         }
         send(swarm, report);

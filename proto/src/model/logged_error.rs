@@ -1,0 +1,45 @@
+//! The common errors that a node recognizes in a task's log. Only their kind leaves the node, because a log may hold
+//! secrets.
+
+use serde::{Deserialize, Serialize};
+
+/// Each variant's name in snake case is stored, so it never changes. A name from a newer release decodes as `Unknown`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LoggedError {
+    // The program's own resources
+    OpenFiles,
+    Threads,
+    /// The limit is that of the language's runtime, not of the container.
+    HeapFull,
+    SharedMemory,
+    NoSpace,
+    ReadOnlyFiles,
+    FilePermission,
+    /// Either the ephemeral ports are used up, or the program binds to an address that it does not have.
+    LocalAddress,
+    AddressInUse,
+    MissingCode,
+
+    // Its connections to servers
+    NameLookup,
+    ConnectionRefused,
+    Certificate,
+    Login,
+    ConnectionLimit,
+    PoolExhausted,
+    ClosedConnection,
+
+    // Its database
+    MissingDatabase,
+    Schema,
+    Privilege,
+    Lock,
+    ReadOnlyDatabase,
+    CacheFull,
+    DamagedData,
+    IncompatibleData,
+
+    #[serde(other)]
+    Unknown,
+}

@@ -1,0 +1,297 @@
+//! Recognizes common errors at the end of a task's log, when the task fails or while its site does. The managers turn
+//! the kind of error into advice.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use shoal_engine::{ExitInfo, read_log_end};
+use shoal_proto::model::{LoggedError, Timestamp};
+
+use crate::limits::{LOGGED_ERROR_AGE_MAX, LOGGED_ERROR_BYTES, LOGGED_ERROR_LAST_LINES, LOGGED_ERROR_REPEATS};
+
+/// The messages of the C library, of common runtimes and of common databases, in lower case. `*` stands for any text.
+/// If a line has several, the first row counts.
+const PHRASES: &[(LoggedError, &[&str])] = &[
+    (LoggedError::SharedMemory, &["could not resize shared memory segment"]),
+    (
+        LoggedError::OpenFiles,
+        &["too many open files", "no file descriptors available"],
+    ),
+    (
+        LoggedError::Threads,
+        &[
+            "can't start new thread",
+            "unable to create native thread",
+            "can't fork",
+            "cannot fork",
+            "could not fork",
+        ],
+    ),
+    (
+        LoggedError::HeapFull,
+        &[
+            "javascript heap out of memory",
+            "java.lang.outofmemoryerror",
+            "allowed memory size of",
+        ],
+    ),
+    (
+        LoggedError::NoSpace,
+        &[
+            "no space left on device",
+            "disk quota exceeded",
+            "database or disk is full",
+        ],
+    ),
+    (LoggedError::ReadOnlyFiles, &["read-only file system"]),
+    (
+        LoggedError::DamagedData,
+        &[
+            "invalid page in block",
+            "could not read block",
+            "could not open file \"base/*no such file",
+            "could not locate a valid checkpoint record",
+            "required wal directory",
+            "database disk image is malformed",
+            "database page corruption",
+            "bad file format reading the append only file",
+        ],
+    ),
+    (
+        LoggedError::IncompatibleData,
+        &[
+            "database files are incompatible with server",
+            "can't handle rdb format version",
+        ],
+    ),
+    (
+        LoggedError::Privilege,
+        &["permission denied for ", "command denied to user"],
+    ),
+    (
+        LoggedError::MissingDatabase,
+        &["database \"*\" does not exist", "unknown database '"],
+    ),
+    (
+        LoggedError::Schema,
+        &[
+            "relation \"*\" does not exist",
+            "column * does not exist",
+            "table '*' doesn't exist",
+            "unknown column '",
+            "no such table: ",
+            "no such column: ",
+        ],
+    ),
+    (
+        LoggedError::Login,
+        &[
+            "password authentication failed",
+            "access denied for user",
+            "wrongpass ",
+            "noauth authentication",
+        ],
+    ),
+    (
+        LoggedError::ConnectionLimit,
+        &[
+            "too many clients already",
+            "remaining connection slots are reserved",
+            "too many connections",
+            "max number of clients reached",
+        ],
+    ),
+    (
+        LoggedError::PoolExhausted,
+        &[
+            "connection pool exhausted",
+            "queuepool limit of size",
+            "could not obtain a connection from the pool",
+            "connection is not available, request timed out",
+        ],
+    ),
+    (
+        LoggedError::Lock,
+        &[
+            "database is locked",
+            "due to lock timeout",
+            "lock wait timeout exceeded",
+        ],
+    ),
+    (
+        LoggedError::ReadOnlyDatabase,
+        &[
+            "in a read-only transaction",
+            "write against a read only replica",
+            "with the --read-only option",
+        ],
+    ),
+    (LoggedError::CacheFull, &["command not allowed when used memory"]),
+    (
+        LoggedError::Certificate,
+        &[
+            "certificate has expired",
+            "certificate verify failed",
+            "x509: certificate",
+            "pkix path ",
+        ],
+    ),
+    (
+        LoggedError::NameLookup,
+        &[
+            "could not translate host name",
+            "name or service not known",
+            "name does not resolve",
+            "temporary failure in name resolution",
+            "host not found in upstream",
+            "getaddrinfo enotfound",
+            "lookup *: no such host",
+            "java.net.unknownhostexception",
+        ],
+    ),
+    (LoggedError::ConnectionRefused, &["connection refused", "econnrefused"]),
+    (
+        LoggedError::LocalAddress,
+        &[
+            "cannot assign requested address",
+            "address not available",
+            "eaddrnotavail",
+        ],
+    ),
+    (LoggedError::AddressInUse, &["address already in use", "address in use"]),
+    (
+        LoggedError::ClosedConnection,
+        &[
+            "connection already closed",
+            "the connection is closed",
+            "server has gone away",
+        ],
+    ),
+    (
+        LoggedError::MissingCode,
+        &[
+            "no module named ",
+            "cannot find module '",
+            "error while loading shared libraries",
+        ],
+    ),
+    (
+        LoggedError::FilePermission,
+        &["permission denied", "attempt to write a readonly database"],
+    ),
+];
+
+/// Returns the error that the container logged just before it failed. Blocks.
+pub(crate) fn before_exit(log: &Path, exit: &ExitInfo) -> Option<LoggedError> {
+    if exit.code == 0 || exit.oom_killed {
+        return None;
+    }
+    last_error(&recent_lines(log, exit.started_at, exit.finished_at))
+}
+
+/// Returns the error that a running container keeps logging. Blocks.
+pub(crate) fn repeated(log: &Path, now: Timestamp) -> Option<LoggedError> {
+    most_frequent_error(&recent_lines(log, Timestamp::default(), now))
+}
+
+/// A log that cannot be read has no lines, because the result only adds to a diagnosis.
+fn recent_lines(log: &Path, started_at: Timestamp, now: Timestamp) -> Vec<String> {
+    let records = read_log_end(log, LOGGED_ERROR_BYTES).unwrap_or_default();
+    records
+        .iter()
+        .filter(|record| record.time >= started_at && now.since(record.time) < LOGGED_ERROR_AGE_MAX)
+        .map(|record| String::from_utf8_lossy(&record.line).into_owned())
+        .collect()
+}
+
+/// An error that many other lines have followed did not end the program. The lines of a stack trace do not count.
+fn last_error(lines: &[String]) -> Option<LoggedError> {
+    lines
+        .iter()
+        .rev()
+        .filter(|line| !line.starts_with(char::is_whitespace))
+        .take(LOGGED_ERROR_LAST_LINES)
+        .find_map(|line| recognize(line))
+}
+
+fn most_frequent_error(lines: &[String]) -> Option<LoggedError> {
+    let mut counts: BTreeMap<LoggedError, usize> = BTreeMap::new();
+    for error in lines.iter().filter_map(|line| recognize(line)) {
+        *counts.entry(error).or_default() += 1;
+    }
+    let (error, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+    (count >= LOGGED_ERROR_REPEATS).then_some(error)
+}
+
+fn recognize(line: &str) -> Option<LoggedError> {
+    // A log in JSON escapes the quotes of its messages.
+    let line = line.to_ascii_lowercase().replace("\\\"", "\"");
+    let (error, _) = PHRASES
+        .iter()
+        .find(|(_, phrases)| phrases.iter().any(|phrase| has_phrase(&line, phrase)))?;
+    Some(*error)
+}
+
+fn has_phrase(line: &str, phrase: &str) -> bool {
+    match phrase.split_once('*') {
+        Some((start, end)) => line.split_once(start).is_some_and(|(_, rest)| rest.contains(end)),
+        None => line.contains(phrase),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lines(text: &str) -> Vec<String> {
+        text.lines().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn the_most_specific_phrase_of_a_line_counts() {
+        for (line, error) in [
+            (
+                r#"ERROR:  could not resize shared memory segment "/PostgreSQL.1" to 8 bytes: No space left on device"#,
+                Some(LoggedError::SharedMemory),
+            ),
+            (
+                "OSError: [Errno 28] No space left on device",
+                Some(LoggedError::NoSpace),
+            ),
+            (
+                "ERROR:  permission denied for table orders",
+                Some(LoggedError::Privilege),
+            ),
+            (
+                r#"open() "/srv/index.html" failed (13: Permission denied)"#,
+                Some(LoggedError::FilePermission),
+            ),
+            (
+                r#"{"msg": "relation \"orders\" does not exist"}"#,
+                Some(LoggedError::Schema),
+            ),
+            (r#"the page does not exist: relation "orders""#, None),
+            (r#""GET /too-many-open-files HTTP/1.1" 404"#, None),
+        ] {
+            assert_eq!(recognize(line), error, "{line}");
+        }
+    }
+
+    #[test]
+    fn only_an_error_near_the_end_explains_an_exit() {
+        let error = "java.lang.OutOfMemoryError: Java heap space\n";
+        let trace = "\tat Shop.main(Shop.java:1)\n".repeat(50);
+        let crash = format!("connection refused\n{error}{trace}");
+        assert_eq!(last_error(&lines(&crash)), Some(LoggedError::HeapFull));
+        let later_work = "GET / 200\n".repeat(LOGGED_ERROR_LAST_LINES);
+        assert_eq!(last_error(&lines(&format!("{error}{later_work}"))), None);
+    }
+
+    #[test]
+    fn a_single_error_does_not_explain_a_failing_site() {
+        let once = "Connection refused\n";
+        assert_eq!(most_frequent_error(&lines(once)), None);
+        let log = "database is locked\n".repeat(3) + &once.repeat(2);
+        assert_eq!(most_frequent_error(&lines(&log)), Some(LoggedError::Lock));
+    }
+}
