@@ -4,6 +4,7 @@
 //! restart holds, and the progress of updates and jobs. It keeps no state; each result is computed from the given
 //! store.
 
+pub(crate) mod logged_errors;
 pub(crate) mod rejoined;
 pub(crate) mod remedies;
 mod service;

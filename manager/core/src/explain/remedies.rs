@@ -7,6 +7,8 @@ use shoal_proto::model::{COMPOSE_SERVICE_LABEL, Mount, MountKind, ServiceSpec, T
 use shoal_syntax::label::{CHECKOUT, COMPOSE_CONTAINER, FILL_FROM};
 use shoal_syntax::reference::is_reference;
 
+use super::logged_errors;
+
 /// Returns the remedy for a task that ran out of memory, failed its health check or could not get its image.
 pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
     let name = &spec.name;
@@ -14,7 +16,14 @@ pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
         return Some(format!("look for a leak, or {}", more_memory(spec)));
     }
     if task.status.has_failed_health_check() {
-        return Some(for_health_check(spec, task));
+        let remedy = for_health_check(spec, task);
+        return Some(match logged_errors::of_failed(task) {
+            Some(error) => format!(
+                "{remedy}; for the error in its log, {}",
+                logged_errors::remedy(spec, error)
+            ),
+            None => remedy,
+        });
     }
     let send_login = format!("`shoal service update --with-registry-auth --force {name}`");
     if let Some(registry) = registry_that_rejected_login(task) {

@@ -10,6 +10,7 @@ use shoal_proto::model::{
 use shoal_syntax::human::counted;
 use shoal_syntax::label::STOPPED;
 
+use super::logged_errors;
 use super::{rejoined, remedies};
 use crate::limits::{BACKOFF_RESET_AFTER, SLOW_STOP};
 use crate::names::{node_name, task_name};
@@ -332,10 +333,29 @@ fn awaiting_restart_delay(tables: &Tables, service: &Service, task: &Task) -> Di
     let first_step = if previous_was_rejected {
         FIX_START.to_owned()
     } else {
-        format!("check why they exited (service logs {name})")
+        let logged = previous.map(|previous| logged_remedy(service, previous));
+        format!(
+            "check why they exited (service logs {name}){}",
+            logged.unwrap_or_default()
+        )
     };
-    let remedy = format!("{first_step}; to start at once: service update --force {name}");
-    diagnosis.with_remedy(remedy)
+    // A forced run of a scheduled job would follow the retry, and so repeat its work.
+    if service.cron_state.is_some() {
+        return diagnosis.with_remedy(first_step);
+    }
+    diagnosis.with_remedy(format!("{first_step}; to start at once: service update --force {name}"))
+}
+
+/// Continues a remedy with the known error in the log of a failed task. It is empty if there is none.
+fn logged_remedy(service: &Service, task: &Task) -> String {
+    let Some(error) = logged_errors::of_failed(task) else {
+        return String::new();
+    };
+    format!(
+        "; the log reports {}, so {}",
+        logged_errors::describe(error),
+        logged_errors::remedy(&service.spec, error)
+    )
 }
 
 /// Explains a task that has a node and may start, but does not run yet.
@@ -605,7 +625,10 @@ fn not_replaced(task: &Task, service: &Service, how: &str) -> Diagnosis {
     let first_step = if was_rejected {
         FIX_START.to_owned()
     } else {
-        format!("check why it exited (service logs {name})")
+        format!(
+            "check why it exited (service logs {name}){}",
+            logged_remedy(service, task)
+        )
     };
     let remedy = format!("{first_step}, then: service update --force {name}");
     let diagnosis = Diagnosis::new(Stage::Ended, format!("{how}; it will not be replaced: {why}")).with_remedy(remedy);

@@ -9,6 +9,7 @@ use shoal_syntax::human::counted;
 
 use super::check::Key;
 use super::nodes::loss;
+use crate::explain::logged_errors;
 use crate::limits::{BACKOFF_RESET_AFTER, CRASH_LOOP_WINDOW, LONG_RUN};
 use crate::names::node_name;
 use crate::predicates::{has_failed, has_run_for, is_current, is_live, is_lost, is_stopping, must_evacuate};
@@ -218,8 +219,17 @@ fn is_unready(tables: &Tables, task: &Task) -> bool {
     task.status.is_unhealthy() || (tables.route_spec(task.service).is_some() && has_closed_route(tables, task))
 }
 
-/// Says how a task failed. The error of a failed health check is left out, because it quotes the check's output.
+/// Says how a task failed, and which known error it logged.
 pub(super) fn describe_failure(tables: &Tables, task: &Task) -> String {
+    let ending = describe_ending(tables, task);
+    match logged_errors::of_failed(task) {
+        Some(error) => format!("{ending} Its log reports {}.", logged_errors::describe(error)),
+        None => ending,
+    }
+}
+
+/// The error of a failed health check is left out, because it quotes the check's output.
+fn describe_ending(tables: &Tables, task: &Task) -> String {
     let node = node_of(tables, task);
     match (task.status.state, task.status.exit) {
         (TaskState::Rejected, _) if may_quote_environment(task) => format!("A task could not start on {node}."),

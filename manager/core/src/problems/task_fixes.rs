@@ -8,6 +8,7 @@ use super::data::shares_with_other_stack;
 use super::error_remedies::remedy_in;
 use super::slots::{lacks_command, may_quote_environment, node_of, was_stopped_by_worker};
 use crate::constraint::Constraint;
+use crate::explain::logged_errors::{self, KILLED_CODES};
 use crate::explain::remedies::{for_health_check, in_compose_file, send_edits};
 use crate::explain::slow_stop;
 use crate::limits::DEPENDENCIES_NAMED_MAX;
@@ -18,9 +19,6 @@ use crate::reconcile::compose::HOST_WENT_DOWN;
 use crate::reconcile::scheduler::evaluate_filters;
 use crate::store::mounts::{data_paths, writes_local_data};
 use crate::store::{Slot, Tables};
-
-/// The exit codes of a program that SIGKILL or SIGTERM has ended.
-const KILLED_CODES: [i32; 2] = [137, 143];
 
 /// Returns the fix for a task that its node's state keeps from starting.
 pub(super) fn on_node(tables: &Tables, task: &Task) -> Option<String> {
@@ -179,6 +177,9 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
             "{logs} A server must stay in the foreground. If the program is meant to end, run \
              `shoal service update --restart-condition on-failure {name}`{keep}."
         );
+    }
+    if let Some(error) = logged_errors::of_failed(task) {
+        return format!("{logs} {}", sentence(&logged_errors::remedy(spec, error)));
     }
     if !was_stopped_by_worker(task) {
         return logs;

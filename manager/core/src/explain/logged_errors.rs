@@ -1,0 +1,163 @@
+//! Describes the errors that nodes recognize in the logs of tasks, and gives their remedies.
+//!
+//! A description only says what the log reports. A visitor can often write to a log, so no remedy has a command that
+//! changes data.
+
+use shoal_proto::model::{LoggedError, ServiceSpec, Task};
+
+use super::remedies::{in_compose_file, more_processes};
+
+/// The exit codes of a program that SIGKILL or SIGTERM has ended.
+pub(crate) const KILLED_CODES: [i32; 2] = [137, 143];
+
+/// The lowest limit of open files that a remedy advises.
+const OPEN_FILES_MIN: i64 = 65_536;
+
+/// Returns the error with which the task has failed. The log of a task that someone has killed explains nothing.
+pub(crate) fn of_failed(task: &Task) -> Option<LoggedError> {
+    let exit = task.status.exit?;
+    if KILLED_CODES.contains(&exit.code) && !task.status.has_failed_health_check() {
+        return None;
+    }
+    exit.logged_error.filter(|error| *error != LoggedError::Unknown)
+}
+
+/// Continues "Its log reports".
+pub(crate) fn describe(error: LoggedError) -> &'static str {
+    match error {
+        LoggedError::OpenFiles => "too many open files",
+        LoggedError::Threads => "that no further process or thread can be started",
+        LoggedError::HeapFull => "that the language's runtime has reached its own memory limit",
+        LoggedError::SharedMemory => "that PostgreSQL's /dev/shm is full",
+        LoggedError::NoSpace => "a full disk or tmpfs",
+        LoggedError::ReadOnlyFiles => "a write to a read-only file system",
+        LoggedError::FilePermission => "a denied permission",
+        LoggedError::LocalAddress => "that no local address or port is available",
+        LoggedError::AddressInUse => "that its port is already in use",
+        LoggedError::MissingCode => "a missing module or library",
+        LoggedError::NameLookup => "a host name that does not resolve",
+        LoggedError::ConnectionRefused => "that a server refuses the connection",
+        LoggedError::Certificate => "that a server's certificate has expired or is not trusted",
+        LoggedError::Login => "that the database rejects the user name or the password",
+        LoggedError::ConnectionLimit => "that the database has reached its limit of connections",
+        LoggedError::PoolExhausted => "that its connection pool is exhausted",
+        LoggedError::ClosedConnection => "that it uses a connection that has been closed",
+        LoggedError::MissingDatabase => "that the database does not exist",
+        LoggedError::Schema => "that a table or a column does not exist",
+        LoggedError::Privilege => "that the database user lacks a privilege",
+        LoggedError::Lock => "that another session holds a lock in the database",
+        LoggedError::ReadOnlyDatabase => "a write to a read-only database",
+        LoggedError::CacheFull => "that Redis has reached its maxmemory",
+        LoggedError::DamagedData => "that files of the database are damaged or missing",
+        LoggedError::IncompatibleData => "that the data is from another version of the database",
+        LoggedError::Unknown => "an error",
+    }
+}
+
+/// Returns a clause. `spec` is the service that has the error, which may be a client of the one that causes it.
+pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
+    let name = &spec.name;
+    let restart = format!("`shoal service update --force {name}`");
+    match error {
+        LoggedError::OpenFiles => more_open_files(spec, &restart),
+        LoggedError::Threads => {
+            more_processes(spec).unwrap_or_else(|| format!("if it leaks processes or threads, {restart} ends them"))
+        }
+        LoggedError::HeapFull => format!(
+            "if it leaks memory, {restart} frees that; otherwise raise the runtime's limit, such as -Xmx, \
+             --max-old-space-size or memory_limit"
+        ),
+        LoggedError::SharedMemory => "set shm_size to 1g for the database's service, and deploy it".to_owned(),
+        LoggedError::NoSpace => format!(
+            "find the full mount with `shoal service exec {name} df -h`, or with df on its node, and free or enlarge \
+             it; df -i shows a lack of inodes"
+        ),
+        LoggedError::ReadOnlyFiles => for_read_only_files(spec).to_owned(),
+        LoggedError::FilePermission => {
+            "give the service's user access to the file that the log names, as with chown or chmod on its node"
+                .to_owned()
+        }
+        LoggedError::LocalAddress => format!(
+            "if it opens many connections, free their ports with {restart}, and make it close or reuse them; if it \
+             cannot listen, give it the address 0.0.0.0"
+        ),
+        LoggedError::AddressInUse => {
+            "stop the other program that shares its network and has that port, or choose another port".to_owned()
+        }
+        LoggedError::MissingCode => {
+            "add what the log names to the image, and check that no mount hides it or has lost it".to_owned()
+        }
+        LoggedError::NameLookup => "check the name that the log shows: a service's name needs a running task on a \
+                                    shared network, and an outside name needs the node's name servers"
+            .to_owned(),
+        LoggedError::ConnectionRefused => {
+            "check the host and the port that the log shows, and that the server there runs and listens on 0.0.0.0"
+                .to_owned()
+        }
+        LoggedError::Certificate => {
+            "renew that server's certificate, or add its CA to the image; also check the node's clock".to_owned()
+        }
+        LoggedError::Login => "make the service's password match the database's; a database keeps its first \
+                               password until ALTER USER changes it, whatever its variables say"
+            .to_owned(),
+        LoggedError::ConnectionLimit => format!(
+            "restart the client that holds the connections, as with {restart}; then give the clients smaller pools, \
+             or raise the database's limit"
+        ),
+        LoggedError::PoolExhausted => {
+            format!("free the pool with {restart}; then look for a leak or slow queries, or enlarge the pool")
+        }
+        LoggedError::ClosedConnection => format!("make it connect again with {restart}"),
+        LoggedError::MissingDatabase => {
+            "correct the database's name in the settings, or create it; if it was dropped, restore a backup".to_owned()
+        }
+        LoggedError::Schema => "run the migration that this version needs, or deploy the version that matches the \
+                                database; if a table was dropped, restore a backup"
+            .to_owned(),
+        LoggedError::Privilege => "grant the privilege that the log names, as the database's administrator".to_owned(),
+        LoggedError::Lock => "end the session, job or program that holds the lock".to_owned(),
+        LoggedError::ReadOnlyDatabase => "point it at the primary server, or turn off that server's read-only \
+                                          setting, such as default_transaction_read_only"
+            .to_owned(),
+        LoggedError::CacheFull => {
+            "raise maxmemory, or if Redis holds only a cache, set maxmemory-policy to allkeys-lru".to_owned()
+        }
+        LoggedError::DamagedData => "check the database's disk, and restore a backup from before the damage".to_owned(),
+        LoggedError::IncompatibleData => {
+            "return to the image that wrote the data, and then upgrade as the database's manual says".to_owned()
+        }
+        LoggedError::Unknown => format!("read `shoal service logs {name}`"),
+    }
+}
+
+/// A program that reaches the default limit almost certainly leaks.
+fn more_open_files(spec: &ServiceSpec, restart: &str) -> String {
+    let close = format!("close them with {restart}, and look for a leak");
+    let Some(limit) = spec.task.container.ulimits.iter().find(|limit| limit.name == "nofile") else {
+        return close;
+    };
+    let raised = limit
+        .soft
+        .max(limit.hard)
+        .saturating_mul(2)
+        .max(OPEN_FILES_MIN)
+        .to_string();
+    format!(
+        "raise the limit with `shoal service update --ulimit-add nofile={raised} {}`{}; if their number keeps growing, \
+         look for a leak",
+        spec.name,
+        in_compose_file(spec, "ulimits.nofile", &raised)
+    )
+}
+
+fn for_read_only_files(spec: &ServiceSpec) -> &'static str {
+    let container = &spec.task.container;
+    if container.read_only {
+        "mount a tmpfs or a volume at the path that the log names, because the service has read_only set"
+    } else if container.mounts.iter().any(|mount| mount.read_only) {
+        "make the mount at the path that the log names writable; if it already is, look for disk errors with dmesg on \
+         its node"
+    } else {
+        "look for disk errors with dmesg on its node, and mount that disk writable again"
+    }
+}
