@@ -36,6 +36,7 @@ mod server_changes;
 mod services;
 mod shared_causes;
 mod sign_in;
+mod site_logs;
 mod slots;
 mod spec_changes;
 mod swarm;

@@ -10,7 +10,7 @@ use shoal_proto::model::{Condition, MountKind, Rule, Service, ServiceSpec, Times
 
 use super::check::{AVAILABILITY, Check, Key, Subject, Suspect, sentence};
 use crate::explain::remedies::{self, up_command};
-use crate::limits::{BACKOFF_RESET_AFTER, ROUTE_RELEASE_SUSPECTED, SLOW_START};
+use crate::limits::{BACKOFF_RESET_AFTER, DEPENDENCIES_NAMED_MAX, ROUTE_RELEASE_SUSPECTED, SLOW_START};
 use crate::named_hosts::{self, networks, resolves_to};
 use crate::predicates::{has_run_for, host_words};
 use crate::routes::named_service;
@@ -131,6 +131,24 @@ pub(super) fn needed_in_stack<'a>(
         }
     }
     needed
+}
+
+/// Returns the first few services of the site's stack that look like its servers.
+pub(super) fn servers_in_stack<'a>(tables: &'a Tables, site: &'a Service) -> Vec<&'a Service> {
+    let Some(stack) = site.spec.stack() else {
+        return Vec::new();
+    };
+    let declared = site.spec.dependencies().unwrap_or_default();
+    let is_server = |other: &Service| {
+        let is_declared = declared.iter().any(|(name, _)| *name == other.spec.name);
+        !other.spec.mode.is_job() && (is_declared || looks_like_client(&site.spec, &other.spec))
+    };
+    tables
+        .stack_services(stack)
+        .map(AsRef::as_ref)
+        .filter(|other: &&Service| is_server(other))
+        .take(DEPENDENCIES_NAMED_MAX)
+        .collect()
 }
 
 /// Returns the cause and the fix if the user has left the service without tasks.

@@ -6,7 +6,9 @@ use shoal_proto::model::{Condition, ProbeFault, Problem, Rule, Service, Severity
 use shoal_syntax::label::ROUTE_TIMEOUT;
 
 use super::check::{AVAILABILITY, Check, Observations, Suspect, family, sentence};
-use super::dependencies::{Dependencies, needed_in_stack, removed_dependency, removed_external, without_tasks};
+use super::dependencies::{
+    Dependencies, needed_in_stack, removed_dependency, removed_external, servers_in_stack, without_tasks,
+};
 use super::disks;
 use super::other_changes::{change_before, replaced_container};
 use super::probes::FailingProbe;
@@ -21,6 +23,7 @@ use super::server_changes::{
     ambiguous_server, competing_client, readdressed_server, recreated_server, restarted_server,
 };
 use super::sign_in::{sign_in_release, sign_in_suspicion};
+use super::site_logs::logged_cause;
 use super::slots::Slots;
 use super::task_fixes::{for_slow_stop, restart_command};
 use super::wait_advice::{Activity, activity};
@@ -113,7 +116,8 @@ pub(super) fn likely_cause(
         } else if let Some(ProbeFault::Status(status @ (403 | 404))) = fault
             && !has_rollback
         {
-            leads.extend(mounted_files(tables, service, status).or_else(|| replaced_container(tables, service, onset)));
+            let files = logged_cause(check, service, &[]).or_else(|| mounted_files(tables, service, status));
+            leads.extend(files.or_else(|| replaced_container(tables, service, onset)));
         }
         leads.push((String::new(), advice));
     } else {
@@ -134,12 +138,10 @@ pub(super) fn likely_cause(
         if leads.is_empty() && matches!(fault, Some(ProbeFault::Status(_))) {
             leads.extend(replaced_container(tables, service, onset));
         }
-        match activity {
-            Activity::Waiting(cause, fix) if !lacks_server => leads.push((cause, fix)),
-            Activity::Busy if fault == Some(ProbeFault::Timeout) => leads.push(for_busy_site(service, url)),
-            Activity::Paused(..) | Activity::Waiting(..) | Activity::Busy | Activity::Unknown => {
-                add_guesses(&mut leads, tables, service, url, dependencies, fault);
-            }
+        // The waits and the errors of a site whose server is absent add nothing.
+        match observed_cause(check, service, url, activity, fault) {
+            Some(lead) if !lacks_server => leads.push(lead),
+            Some(_) | None => add_guesses(&mut leads, tables, service, url, dependencies, fault),
         }
     }
     leads.extend(release);
@@ -191,6 +193,26 @@ impl Start {
             is_renewed,
         }
     }
+}
+
+/// Returns the cause and the fix that follow from what the nodes see of the site's tasks and those of its servers.
+fn observed_cause(
+    check: &Check<'_>,
+    service: &Service,
+    url: &str,
+    activity: Activity,
+    fault: Option<ProbeFault>,
+) -> Option<(String, String)> {
+    let logged = logged_cause(check, service, &servers_in_stack(check.tables, service));
+    let (cause, fix) = match activity {
+        Activity::Waiting(cause, fix) => (cause, fix),
+        Activity::Busy if fault == Some(ProbeFault::Timeout) => for_busy_site(service, url),
+        Activity::Paused(..) | Activity::Busy | Activity::Unknown => return logged,
+    };
+    Some(match logged {
+        Some((logged_cause, logged_fix)) => (format!("{cause} {logged_cause}"), format!("{fix} {logged_fix}")),
+        None => (cause, fix),
+    })
 }
 
 /// Adds the general advice for the kind of failure, and names a sign-in service that may be at fault.

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use shoal_proto::model::{PeerWait, Service, ServiceId, Task, TaskActivity, TaskLoad, TaskState};
 
 use super::check::Observations;
+use super::dependencies::servers_in_stack;
 use crate::limits::{OBSERVED_SERVICES_MAX, WAIT_CHAIN_MAX};
 use crate::names::task_name;
 use crate::predicates::is_live;
@@ -81,7 +82,8 @@ pub(super) fn chain<'a>(
     links
 }
 
-/// Returns the services whose activity the nodes should report: the failing sites, and those for which they wait.
+/// Returns the services whose activity the nodes should report: the failing sites, their likely servers, and
+/// those for which they wait.
 pub(super) fn services_to_observe(
     tables: &Tables,
     observed: &Observations,
@@ -90,11 +92,14 @@ pub(super) fn services_to_observe(
     let sites = sites.into_iter().filter_map(|name| tables.service_named(name));
     let mut next: Vec<&Service> = sites.map(AsRef::as_ref).collect();
     let mut services = BTreeSet::new();
-    for _ in 0..WAIT_CHAIN_MAX {
+    for depth in 0..WAIT_CHAIN_MAX {
         for service in std::mem::take(&mut next) {
             if services.len() < OBSERVED_SERVICES_MAX && services.insert(service.id) {
                 let links = reported_tasks(tables, observed, service);
                 next.extend(links.iter().filter_map(|link| link.server(tables)));
+                if depth == 0 {
+                    next.extend(servers_in_stack(tables, service));
+                }
             }
         }
     }
@@ -102,7 +107,11 @@ pub(super) fn services_to_observe(
 }
 
 /// Returns the service's running tasks whose activity is known.
-fn reported_tasks<'a>(tables: &'a Tables, observed: &'a Observations, service: &'a Service) -> Vec<Link<'a>> {
+pub(super) fn reported_tasks<'a>(
+    tables: &'a Tables,
+    observed: &'a Observations,
+    service: &'a Service,
+) -> Vec<Link<'a>> {
     let running = tables
         .service_tasks(service.id)
         .filter(|task| is_live(task) && task.status.state == TaskState::Running);

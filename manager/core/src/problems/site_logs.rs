@@ -1,0 +1,94 @@
+//! Gives the cause and the fix for a failing site whose tasks, or whose servers' tasks, keep logging a known error.
+
+use shoal_proto::model::{LoggedError, Service};
+
+use super::check::{Check, sentence};
+use super::task_fixes::{logs_command, restart_command};
+use super::waits::{Link, reported_tasks};
+use crate::explain::logged_errors::{describe, remedy};
+use crate::explain::remedies::in_compose_file;
+use crate::names::task_name;
+use crate::store::Tables;
+use crate::volumes::advice::for_damaged_files;
+
+/// The size of `/dev/shm` that a fix advises. Only the part in use takes memory.
+const SHARED_MEMORY_SIZE: &str = "1g";
+
+/// An error, and the task that keeps logging it.
+#[derive(Clone, Copy)]
+struct Logged<'a> {
+    link: Link<'a>,
+    error: LoggedError,
+}
+
+/// Returns the cause and the fix. `servers` are services of the site's own stack, whose viewers may learn their state.
+pub(super) fn logged_cause(check: &Check<'_>, site: &Service, servers: &[&Service]) -> Option<(String, String)> {
+    let of_site = logged_by(check, site);
+    // A database passes its errors on to its clients, so one that both log comes from the server.
+    let of_server = servers
+        .iter()
+        .filter_map(|server| logged_by(check, server))
+        .find(|logged| of_site.is_none_or(|own| own.error == logged.error));
+    let Logged { link, error } = match of_server {
+        Some(logged) if of_site.is_none() || !is_about_client(logged.error) => logged,
+        Some(_) | None => of_site?,
+    };
+    let cause = format!("The log of task {} reports {}.", task_name(link.task), describe(error));
+    let remedy = if is_about_client(error) {
+        remedy(&site.spec, error)
+    } else {
+        own_remedy(check.tables, link, error)
+    };
+    let mut fix = format!(
+        "{} {} has the details.",
+        sentence(&remedy),
+        logs_command(&link.service.spec.name)
+    );
+    let restart = restart_command(&site.spec.name);
+    if !fix.contains(&restart) {
+        fix += &format!(" If the site still fails after the repair, restart it with {restart}.");
+    }
+    Some((cause, fix))
+}
+
+fn logged_by<'a>(check: &Check<'a>, service: &'a Service) -> Option<Logged<'a>> {
+    let links = reported_tasks(check.tables, check.observed, service);
+    links.into_iter().find_map(|link| {
+        let error = link.activity.logged_error?;
+        (error != LoggedError::Unknown).then_some(Logged { link, error })
+    })
+}
+
+/// Returns whether a server logs this error about the requests of a client.
+fn is_about_client(error: LoggedError) -> bool {
+    use LoggedError::{ConnectionLimit, Lock, Login, MissingDatabase, Privilege, ReadOnlyDatabase, Schema};
+    [
+        Login,
+        ConnectionLimit,
+        MissingDatabase,
+        Schema,
+        Privilege,
+        Lock,
+        ReadOnlyDatabase,
+    ]
+    .contains(&error)
+}
+
+/// Adds the commands that are right only for the service at which the error arises.
+fn own_remedy(tables: &Tables, link: Link<'_>, error: LoggedError) -> String {
+    let spec = &link.service.spec;
+    let is_site = tables.route_spec(link.service.id).is_some();
+    if error == LoggedError::SharedMemory && !is_site {
+        return format!(
+            "enlarge it with `shoal service update --shm-size {SHARED_MEMORY_SIZE} {}`{}",
+            spec.name,
+            in_compose_file(spec, "shm_size", SHARED_MEMORY_SIZE)
+        );
+    }
+    if error == LoggedError::DamagedData
+        && let Some(restore) = for_damaged_files(tables, &spec.name, link.task.slot)
+    {
+        return restore;
+    }
+    remedy(spec, error)
+}
