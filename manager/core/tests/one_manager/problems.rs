@@ -7,6 +7,8 @@ mod coincidences;
 mod excerpts;
 mod fixes;
 mod incidents;
+mod logged_errors;
+mod lost_pages;
 mod managers;
 mod probed_releases;
 mod rate_limits;
@@ -337,6 +339,7 @@ fn next_status(task: &Task, image: &str, now: Timestamp) -> Option<TaskStatus> {
         }
         TaskState::Running if image.contains("done") => TaskState::Complete,
         _ if image.contains("hang") => TaskState::Preparing,
+        TaskState::Running if image.starts_with("logs-") => return Some(logged_errors::failure(image, now)),
         TaskState::Running if image == "leaves-lock" => {
             let code = if task.failures == 0 { 137 } else { 1 };
             return Some(TaskStatus {

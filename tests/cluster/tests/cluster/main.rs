@@ -63,6 +63,7 @@ mod label_warnings;
 mod links;
 mod local_networks;
 mod log_drivers;
+mod logged_errors;
 mod logs;
 mod looking_back;
 mod macvlan;

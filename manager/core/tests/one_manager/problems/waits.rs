@@ -18,7 +18,7 @@ use crate::host::{SESSION, node};
 const FAST_ERROR: ProbeFault = ProbeFault::Status(500);
 
 /// Runs a probed site, its API and its database, and a database of another stack, all on the manager.
-fn chain_of_services() -> Swarm {
+pub(super) fn chain_of_services() -> Swarm {
     let mut swarm = Swarm::new();
     let spec = Box::new(NetworkSpec {
         name: "net".to_owned(),
@@ -38,7 +38,7 @@ fn chain_of_services() -> Swarm {
     swarm
 }
 
-fn task(swarm: &Swarm, service: &str) -> Arc<Task> {
+pub(super) fn task(swarm: &Swarm, service: &str) -> Arc<Task> {
     let mut tasks = swarm.host.plane.tables().tasks();
     Arc::clone(tasks.find(|task| task.service_name == service).unwrap())
 }
@@ -51,7 +51,7 @@ fn address(swarm: &Swarm, service: &str, port: u16) -> SocketAddr {
 }
 
 /// Returns the services whose activity the node should report.
-fn observed(swarm: &Swarm) -> Vec<&str> {
+pub(super) fn observed(swarm: &Swarm) -> Vec<&str> {
     let assigned = swarm.host.assignments.tasks.values();
     let observed = assigned.filter(|assigned| assigned.reports_activity);
     let mut names: Vec<&str> = observed.map(|assigned| assigned.task.service_name.as_str()).collect();
@@ -86,7 +86,7 @@ fn fail_with(swarm: &mut Swarm, fault: ProbeFault, services: &[(&str, TaskLoad, 
     panic!("{:#?}", swarm.announced());
 }
 
-fn send(swarm: &mut Swarm, report: HealthReport) {
+pub(super) fn send(swarm: &mut Swarm, report: HealthReport) {
     swarm.host.input(Input::Health {
         node: node(),
         session: SESSION,

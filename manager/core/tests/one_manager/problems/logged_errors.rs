@@ -1,0 +1,113 @@
+//! The alert of a failing site or task names the known error in its log.
+
+use shoal_proto::model::{
+    HealthReport, LoggedError, ProbeFault, ProbeFinding, Problem, TaskActivity, TaskExit, TaskLoad, TaskState,
+    TaskStatus, Timestamp, Ulimit,
+};
+
+use super::advice::probed;
+use super::incidents::with_volume;
+use super::waits::{observed, send, task};
+use super::{SITE, Swarm, in_stack, on_manager, service};
+
+pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
+    let code = if image == "logs-and-is-killed" { 137 } else { 1 };
+    TaskStatus {
+        exit: Some(TaskExit {
+            code,
+            oom_killed: false,
+            logged_error: Some(LoggedError::OpenFiles),
+        }),
+        ..TaskStatus::new(TaskState::Failed, "", now)
+    }
+}
+
+/// Fails a site's probe until the problem is announced. The node reports a log only once it is asked to.
+fn fail_with(logs: &[(&str, LoggedError)]) -> Problem {
+    let mut swarm = Swarm::new();
+    swarm.create(with_volume(on_manager(in_stack("bank", "db", service("db", 1)))));
+    swarm.create(with_volume(on_manager(in_stack("shop", "db", service("db", 1)))));
+    swarm.create(probed(on_manager(in_stack("shop", "web", service("web", 1)))));
+    swarm.wait(1000);
+    for _ in 0..80 {
+        let mut report = HealthReport::default();
+        report.route_probes.push(ProbeFinding {
+            url: SITE.to_owned(),
+            task: "shop_web.1".to_owned(),
+            fault: ProbeFault::Status(500),
+            is_late: false,
+        });
+        for (name, error) in logs.iter().filter(|(name, _)| observed(&swarm).contains(name)) {
+            report.task_activity.push(TaskActivity {
+                task: task(&swarm, name).id,
+                load: TaskLoad::Idle,
+                wait: None,
+                logged_error: Some(*error),
+            });
+        }
+        send(&mut swarm, report);
+        swarm.wait(5);
+        if let [record] = swarm.announced().as_slice() {
+            return record.problem.clone();
+        }
+    }
+    panic!("{:#?}", swarm.announced());
+}
+
+#[test]
+fn the_fix_concerns_the_service_at_which_the_error_arises() {
+    use LoggedError::{ClosedConnection, ConnectionLimit, Login, SharedMemory, Unknown};
+    let enlarge = "shoal service update --shm-size 1g shop_db";
+    let restart = "shoal service update --force shop_web";
+    let logs = "shoal service logs --tail 20 shop_web";
+    for (errors, cause, command) in [
+        (
+            &[("shop_web", SharedMemory), ("shop_db", SharedMemory)][..],
+            "shop_db.1 reports that PostgreSQL's",
+            enlarge,
+        ),
+        (
+            &[("shop_db", SharedMemory)],
+            "shop_db.1 reports that PostgreSQL's",
+            enlarge,
+        ),
+        (
+            &[("shop_db", ConnectionLimit)],
+            "shop_db.1 reports that the database has reached",
+            restart,
+        ),
+        (
+            &[("shop_web", ClosedConnection), ("shop_db", Login)],
+            "shop_web.1 reports that it uses",
+            restart,
+        ),
+        (
+            &[("shop_web", Unknown), ("bank_db", SharedMemory)],
+            "The program itself answers",
+            logs,
+        ),
+    ] {
+        let problem = fail_with(errors);
+        assert!(problem.cause.contains(cause), "{problem:?}");
+        assert_eq!(problem.fix.split('`').nth(1), Some(command), "{problem:?}");
+    }
+}
+
+#[test]
+fn the_last_error_explains_an_exit_but_not_a_kill() {
+    for (image, is_named) in [("logs-and-exits", true), ("logs-and-is-killed", false)] {
+        let mut swarm = Swarm::new();
+        let mut spec = service(image, 1);
+        spec.task.container.ulimits.push(Ulimit {
+            name: "nofile".to_owned(),
+            soft: 64,
+            hard: 64,
+        });
+        swarm.create(spec);
+        swarm.wait(200);
+        let problem = &swarm.announced()[0].problem;
+        let has_cause = problem.cause.contains("Its log reports too many open files.");
+        let has_fix = problem.fix.contains("--ulimit-add nofile=65536");
+        assert_eq!([has_cause, has_fix], [is_named; 2], "{problem:?}");
+    }
+}
