@@ -29,6 +29,7 @@ mod reverts;
 mod rollbacks;
 mod route_causes;
 mod route_labels;
+mod route_start;
 mod route_symptoms;
 mod routes;
 mod schedules;

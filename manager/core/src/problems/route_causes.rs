@@ -18,6 +18,7 @@ use super::rollbacks::{
     rollback_before_errors,
 };
 use super::route_labels::set_option;
+use super::route_start::{Start, first_reported};
 use super::route_symptoms::{for_busy_site, for_slowness, for_symptom, label_advice, live_nodes, mounted_files};
 use super::server_changes::{
     ambiguous_server, competing_client, readdressed_server, recreated_server, restarted_server,
@@ -153,46 +154,6 @@ fn join(leads: Vec<(String, String)>) -> (String, String) {
     let (mut causes, fixes): (Vec<String>, Vec<String>) = leads.into_iter().unzip();
     causes.retain(|cause| !cause.is_empty());
     (causes.join(" "), fixes.join(" "))
-}
-
-/// When a route's failure began.
-struct Start {
-    since: Timestamp,
-    /// The earliest report of the present symptom, by which a change is blamed.
-    onset: Timestamp,
-    /// The route had minor errors, and has gone down after a later release. The times are those of the outage.
-    is_renewed: bool,
-}
-
-impl Start {
-    fn of(
-        check: &Check<'_>,
-        service: &Service,
-        url: &str,
-        fault: Option<ProbeFault>,
-        most_requests_fail: bool,
-    ) -> Self {
-        let since = failing_since(check, url, fault);
-        let is_down = most_requests_fail || fault.is_some_and(|fault| fault != ProbeFault::Slow);
-        let down_since = check.route_down_since.unwrap_or(check.now);
-        // Any outage looks like minor errors at first.
-        let had_minor_errors = down_since > since + ROUTE_DOWN_DELAY;
-        let is_renewed = is_down
-            && had_minor_errors
-            && last_release_at(check.tables, service, check.now).is_some_and(|at| since < at && at <= down_since);
-        if is_renewed {
-            return Self {
-                since: down_since,
-                onset: down_since,
-                is_renewed,
-            };
-        }
-        Self {
-            since,
-            onset: first_reported(check, fault).min(since),
-            is_renewed,
-        }
-    }
 }
 
 /// Returns the cause and the fix that follow from what the nodes see of the site's tasks and those of its servers.
@@ -530,35 +491,6 @@ pub(super) fn disk_suspects(tables: &Tables, observed: &Observations, service: &
     let nodes = live_nodes(tables, service);
     let suspect = |node| disks::suspect(tables, observed, node, &service.spec.task);
     nodes.into_iter().filter_map(suspect).collect()
-}
-
-fn rule_of(fault: Option<ProbeFault>) -> Rule {
-    if fault == Some(ProbeFault::Slow) {
-        Rule::RouteSlow
-    } else {
-        Rule::RouteErrors
-    }
-}
-
-/// Returns since when the nodes have reported this symptom, even if its problem is still pending.
-fn first_reported(check: &Check<'_>, fault: Option<ProbeFault>) -> Timestamp {
-    match check.route_symptom {
-        Some((rule, since)) if rule == rule_of(fault) => since,
-        Some(_) | None => check.now,
-    }
-}
-
-/// Returns the start of the route's recorded problem, or else of its pending one. Slowness that follows errors belongs
-/// to their incident, but earlier slowness does not date errors.
-pub(super) fn failing_since(check: &Check<'_>, url: &str, fault: Option<ProbeFault>) -> Timestamp {
-    for rule in [rule_of(fault), Rule::RouteErrors] {
-        if let Some(record) = check.tables.newest_problem_record(&format!("{rule}:{url}"))
-            && record.end.is_none()
-        {
-            return record.problem.since;
-        }
-    }
-    first_reported(check, fault)
 }
 
 /// Returns the problem of another service of the stack that is down, such as the site's database.
