@@ -10,7 +10,8 @@ use shoal_image::ContainerConfig;
 
 use crate::MountPoint;
 
-pub(super) const SERVER: &str = "postgres";
+/// The names of the server's program. Before version 16, the second is a link to the first.
+pub(super) const SERVER_NAMES: [&str; 2] = ["postgres", "postmaster"];
 const OFFICIAL_ENTRY_POINT: &str = "docker-entrypoint.sh";
 
 /// The data directories of the official image and of Bitnami's, for a script that sets `PGDATA` itself.
@@ -161,7 +162,8 @@ fn server_options<'a>(words: &'a [&'a str], command_start: usize) -> Option<(Pro
         let is_run = index == command_start || precedes_program(before);
         // The official entry point passes a command that begins with an option to the server.
         let has_only_options = options.first().is_some_and(|next| next.starts_with('-'));
-        let starts_server = (is_run && is_program(word, SERVER)) || (has_only_options && is_official(word));
+        let is_server = SERVER_NAMES.iter().any(|name| is_program(word, name));
+        let starts_server = (is_run && is_server) || (has_only_options && is_official(word));
         if !starts_server {
             continue;
         }
@@ -205,9 +207,23 @@ fn precedes_program(words: &[&str]) -> bool {
     match words {
         [] => true,
         [.., switch, _user] if is_program(switch, "gosu") || is_program(switch, "su-exec") => true,
-        [.., shell, "-c"] => is_shell(shell),
-        [.., last] => is_official(last) || ["exec", "--", "&&", ";", "then", "else"].contains(last),
+        [before @ .., "-c"] => takes_command(before),
+        [before @ .., last] if is_assignment(last) => precedes_program(before),
+        [.., last] => {
+            is_official(last) || is_program(last, "env") || ["exec", "--", "&&", ";", "then", "else"].contains(last)
+        }
     }
+}
+
+/// Returns whether the words end with a program whose option `-c` is a command.
+fn takes_command(words: &[&str]) -> bool {
+    let mut last_command = words.iter().rev().take_while(|word| ![";", "&&", "-c"].contains(word));
+    words.last().is_some_and(|last| is_shell(last))
+        || last_command.any(|word| is_program(word, "su") || is_program(word, "runuser"))
+}
+
+fn is_assignment(word: &str) -> bool {
+    word.contains('=') && !word.starts_with('-')
 }
 
 fn is_official(word: &str) -> bool {
@@ -311,6 +327,11 @@ mod tests {
             (official, "sh -c 'exec docker-entrypoint.sh postgres'", WrappedServer),
             (official, "bash -c 'postgres -N 50'", WrappedServer),
             (official, "sh -c 'prepare; gosu postgres postgres'", WrappedServer),
+            (official, "sh -c 'su postgres -c \"postgres -N 50\"'", WrappedServer),
+            (official, "env TZ=UTC postgres", WrappedServer),
+            ("/usr/bin/postmaster", "", Server),
+            (official, "env PGUSER=app psql --host=db postgres", Unknown),
+            (official, "su postgres -c 'psql -c postgres'", Unknown),
             (official, "postgres --version", Unknown),
             (official, "psql -U postgres postgres", Unknown),
             (official, "gosu postgres pg_basebackup -D /backup", Unknown),

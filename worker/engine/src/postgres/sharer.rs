@@ -8,7 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::data_user::{SERVER, VERSION_FILE};
+use super::data_user::{SERVER_NAMES, VERSION_FILE};
 use crate::ps::{Process, list_processes};
 use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
 
@@ -62,7 +62,7 @@ impl Sharer {
             Err(ContainerError::NotRunning(_)) => return Server::Absent,
             Err(_) => return Server::InUnknownDirectory,
         };
-        processes.retain(|process| process.name == SERVER);
+        processes.retain(|process| SERVER_NAMES.contains(&process.name.as_str()));
         if processes.is_empty() {
             return Server::Absent;
         }
