@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::containers::Containers;
 use crate::threads::Threads;
 use crate::{ContainerError, ContainerRecord, ContainerView};
-use data_user::{DataUser, USUAL_DIRECTORIES};
+use data_user::{DataUser, USUAL_DIRECTORIES, are_alike, named_directory};
 use sharer::Sharer;
 
 #[derive(Debug)]
@@ -82,36 +82,72 @@ impl PostgresServers {
     }
 }
 
-/// Returns the container as a user of the directory that its settings name, or of a usual one.
-fn known_user(record: &ContainerRecord) -> Option<DataUser> {
-    DataUser::of(&record.name, &record.config, &record.mounts, &USUAL_DIRECTORIES)
+fn user_of(record: &ContainerRecord, directory: &str) -> Option<DataUser> {
+    DataUser::of(&record.name, &record.config, &record.mounts, directory)
 }
 
-/// Returns the container once for each directory that it may use. `search` is called only if its settings name none.
-fn data_users(record: &ContainerRecord, search: impl FnOnce() -> Vec<String>) -> Vec<DataUser> {
-    if let Some(user) = known_user(record) {
-        return vec![user];
+/// Returns the container as a user of the directory that its settings name, or of a usual one.
+fn known_user(record: &ContainerRecord) -> Option<DataUser> {
+    match named_directory(&record.config) {
+        Some(directory) => user_of(record, &directory),
+        None => USUAL_DIRECTORIES
+            .iter()
+            .find_map(|directory| user_of(record, directory)),
     }
-    let user_of = |directory: &String| {
-        let mut user = DataUser::of(&record.name, &record.config, &record.mounts, &[directory])?;
-        user.location += &format!(" (directory {directory:?}; set PGDATA if this container uses another)");
-        Some(user)
-    };
-    search().iter().filter_map(user_of).collect()
+}
+
+/// Returns whether the container may use a directory that it shares with `other`, although its settings do not name
+/// that one. A named directory without a database may be a link, or be overridden by a script or a configuration file.
+/// It may also be a new server's, so it is doubted only beside a container like itself. Blocks on the file system.
+fn may_use_unnamed_directory(record: &ContainerRecord, other: &ContainerRecord) -> bool {
+    if !scripted::share_mount(record, other) || known_user(record).is_some_and(|user| user.has_database()) {
+        return false;
+    }
+    named_directory(&record.config).is_none() || are_alike(&record.config, &other.config)
+}
+
+/// Returns the starting container once for each directory that it may use. Blocks.
+fn starting_users(record: &ContainerRecord, others: &[Sharer]) -> Vec<DataUser> {
+    let suspects: Vec<&Sharer> = others
+        .iter()
+        .filter(|other| may_use_unnamed_directory(record, &other.record))
+        .collect();
+    let mut users = Vec::from_iter(known_user(record));
+    for directory in scripted::of_starting(record, &suspects) {
+        if let Some(mut user) = user_of(record, &directory) {
+            user.location += &format!(" (assumed to be in {directory:?}, unless PGDATA names another directory)");
+            users.push(user);
+        }
+    }
+    users
+}
+
+/// Returns the other container once for each directory that it uses or may be about to use. Blocks.
+fn sharing_users(sharer: &Sharer, starting: &ContainerRecord) -> Vec<DataUser> {
+    let record = &sharer.record;
+    let mut directories = scripted::candidates(record, &[starting]);
+    // Without a database in a shared mount, its processes need not be read.
+    if !directories.is_empty() {
+        if let Some(directory) = sharer.server_directory() {
+            directories = vec![directory.to_owned()];
+        } else if !may_use_unnamed_directory(record, starting) {
+            directories.clear();
+        }
+    }
+    let found = directories.iter().filter_map(|directory| user_of(record, directory));
+    known_user(record).into_iter().chain(found).collect()
 }
 
 /// Blocks on the file system.
 fn check_alone(record: &ContainerRecord, others: Vec<ContainerView>) -> Result<(), ContainerError> {
     let others: Vec<Sharer> = others.into_iter().map(Sharer::new).collect();
-    for user in data_users(record, || scripted::of_starting(record, &others)) {
+    for user in starting_users(record, &others) {
         let mut sharers = Vec::new();
         for sharer in &others {
-            let users = data_users(&sharer.record, || scripted::of_sharer(sharer, record)).into_iter();
-            sharers.extend(
-                users
-                    .filter(|other| user.shares_directory_with(other))
-                    .map(|other| (sharer, other)),
-            );
+            let mut users = sharing_users(sharer, record).into_iter();
+            if let Some(other) = users.find(|other| user.shares_directory_with(other)) {
+                sharers.push((sharer, other));
+            }
         }
         check_directory(&user, &sharers)?;
     }

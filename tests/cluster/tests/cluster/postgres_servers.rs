@@ -129,7 +129,7 @@ fn a_directory_that_only_a_script_knows_has_one_server() {
 
     create("staging", "orders");
     databases.wait_for_text("explain staging", "because container db.");
-    databases.wait_for_text("explain staging", "\"/data/orders\"; set PGDATA");
+    databases.wait_for_text("explain staging", "\"/data/orders\", unless PGDATA");
     assert_eq!(databases.starts_on(0), 1);
     swarm.cli_ok("service rm staging");
 
@@ -142,6 +142,34 @@ fn a_directory_that_only_a_script_knows_has_one_server() {
 
     create("other", "invoices");
     databases.query("other", "select");
+}
+
+#[test]
+fn a_replica_waits_although_its_settings_name_a_directory_that_it_does_not_use() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
+    let swarm = &databases.swarm;
+    let script = "export PGDATA=/data/main; exec /shared/docker-entrypoint.sh postgres";
+    fs::write(swarm.directory().join("shared/start"), script).expect("failed to write the script");
+    let settings = [
+        "-e PGDATA=/elsewhere",
+        "-e PGDATA=/data/unused",
+        "--mount src=unused,dst=/var/lib/postgresql",
+    ];
+    for (earlier_starts, setting) in settings.into_iter().enumerate() {
+        let container = databases.container.replace("-e PGDATA=/data/db", setting);
+        let name = format!("db{earlier_starts}");
+        swarm.cli_ok(&format!("service create -d --name {name} {container} sh /shared/start"));
+        databases.query(&name, "select");
+        swarm.cli_ok(&format!("service scale --detach {name}=2"));
+        databases.wait_for_text(&format!("explain {name}"), "already runs PostgreSQL");
+        assert_eq!(databases.starts_on(0), earlier_starts + 1, "{setting}");
+        swarm.cli_ok(&format!("service rm {name}"));
+        wait_until_eq("the server has stopped", TIMEOUT, &String::new(), || {
+            swarm.cli_ok("ps -q")
+        });
+    }
 }
 
 #[test]

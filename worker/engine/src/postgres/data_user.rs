@@ -59,31 +59,16 @@ pub(super) struct DataUser {
 }
 
 impl DataUser {
-    /// `script_paths` are the data directories that a script may choose, if the settings name none.
+    /// Returns `None` unless `directory`, a path in the container, is in a writable mount.
     pub(super) fn of(
         container: &str,
         config: &ContainerConfig,
         mounts: &[MountPoint],
-        script_paths: &[&str],
+        directory: &str,
     ) -> Option<Self> {
-        if mounts.is_empty() {
-            return None;
-        }
-        let entry_point = split_words(config.entrypoint.as_deref().unwrap_or_default());
-        let command_start = entry_point.len();
-        let words = [entry_point, split_words(config.cmd.as_deref().unwrap_or_default())].concat();
+        let (mount, directory) = on_host(directory, mounts)?;
+        let (words, command_start) = command_words(config);
         let server = server_options(&words, command_start);
-        let from_option = server.and_then(|(_, options)| directory_option(options));
-        // A script's assignment overrides the environment, unless it uses another variable.
-        let mut variables = config.env.iter().map(String::as_str).chain(words.iter().copied()).rev();
-        let from_variable = variables.find_map(|entry| {
-            let path = entry.strip_prefix("PGDATA=")?.trim_matches(QUOTES);
-            (!path.contains('$')).then_some(path)
-        });
-        let (mount, directory) = match from_option.or(from_variable) {
-            Some(path) => on_host(path, mounts)?,
-            None => script_paths.iter().find_map(|path| on_host(path, mounts))?,
-        };
         let location = match &mount.name {
             Some(volume) => format!("volume {volume}"),
             None => mount.source.display().to_string(),
@@ -133,10 +118,40 @@ impl DataUser {
         self.program != Program::Unknown
     }
 
-    fn has_database(&self) -> bool {
+    /// Blocks on the file system.
+    pub(super) fn has_database(&self) -> bool {
         let subdirectory = self.directory.join(USUAL_SUBDIRECTORY);
         self.directory.join(VERSION_FILE).exists() || subdirectory.join(VERSION_FILE).exists()
     }
+}
+
+/// Returns the data directory that the server's options or `PGDATA` name. A path that a shell expands is unknown.
+pub(super) fn named_directory(config: &ContainerConfig) -> Option<String> {
+    let (words, command_start) = command_words(config);
+    let from_option = server_options(&words, command_start).and_then(|(_, options)| directory_option(options));
+    // A script's assignment overrides the environment.
+    let variables = config.env.iter().map(String::as_str).chain(words.iter().copied()).rev();
+    let from_variables = variables.filter_map(|entry| entry.strip_prefix("PGDATA="));
+    let mut paths = from_option.into_iter().chain(from_variables);
+    let path = paths.find(|path| !path.contains(['$', '`']))?.trim_matches(QUOTES);
+    let absolute = Path::new("/").join(&config.working_dir).join(path);
+    Some(absolute.to_string_lossy().into_owned())
+}
+
+/// Returns whether two containers would choose the same data directory, however they find it.
+pub(super) fn are_alike(one: &ContainerConfig, other: &ContainerConfig) -> bool {
+    let service = one.labels.get(SERVICE_LABEL);
+    let has_same_service = service.is_some() && service == other.labels.get(SERVICE_LABEL);
+    let has_same_command = command_words(one) == command_words(other);
+    (has_same_service || has_same_command) && named_directory(one) == named_directory(other)
+}
+
+/// Returns the words of the entry point followed by those of the command, and the index at which the command begins.
+fn command_words(config: &ContainerConfig) -> (Vec<&str>, usize) {
+    let mut words = split_words(config.entrypoint.as_deref().unwrap_or_default());
+    let command_start = words.len();
+    words.extend(split_words(config.cmd.as_deref().unwrap_or_default()));
+    (words, command_start)
 }
 
 /// Splits arguments into words, because the script of `sh -c` is a single one. The end of a command becomes a word `;`.
@@ -248,8 +263,7 @@ fn directory_option<'a>(options: &[&'a str]) -> Option<&'a str> {
         Some(joined) => joined.strip_prefix("-D"),
         None => None,
     };
-    // A script may pass the variable on.
-    setting.or(flag).filter(|path| !path.starts_with('$'))
+    setting.or(flag)
 }
 
 /// Returns the writable mount that has this path of the container, and the path on the host.
@@ -306,7 +320,8 @@ mod tests {
             cmd: words(command),
             ..ContainerConfig::default()
         };
-        DataUser::of("db", &config, &[mount], &USUAL_DIRECTORIES).unwrap()
+        let directory = named_directory(&config).unwrap_or(DATA.to_owned());
+        DataUser::of("db", &config, &[mount], &directory).unwrap()
     }
 
     fn conflict(new: &DataUser, running: &DataUser) -> bool {
@@ -368,9 +383,26 @@ mod tests {
             env: vec!["PGDATA=/v".to_owned()],
             ..ContainerConfig::default()
         };
-        let found = DataUser::of("db", &config, &[bind(Path::new("/srv"), "/v")], &USUAL_DIRECTORIES).unwrap();
+        assert_eq!(named_directory(&config).as_deref(), Some("/v/a"));
+        let found = DataUser::of("db", &config, &[bind(Path::new("/srv"), "/v")], "/v/a").unwrap();
         assert_eq!(found.program, Program::WrappedServer);
-        assert_eq!(found.directory, Path::new("/srv/a"));
+    }
+
+    #[test]
+    fn a_path_is_resolved_as_the_server_would() {
+        for (command, directory) in [
+            ("postgres -D db", "/data/db"),
+            ("postgres -D /data/$PG_MAJOR/main", "/from-variable"),
+            ("PGDATA=/data/${NAME:-db} postgres", "/from-variable"),
+        ] {
+            let config = ContainerConfig {
+                cmd: Some(vec![command.to_owned()]),
+                env: vec!["PGDATA=/from-variable".to_owned()],
+                working_dir: "/data".to_owned(),
+                ..ContainerConfig::default()
+            };
+            assert_eq!(named_directory(&config).as_deref(), Some(directory), "{command}");
+        }
     }
 
     #[test]

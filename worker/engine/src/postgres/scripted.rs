@@ -19,7 +19,7 @@ pub(super) fn share_mount(one: &ContainerRecord, other: &ContainerRecord) -> boo
 
 /// Returns the directories, as paths in the container, on which the script of a starting container may start a server.
 /// `sharers` are the other containers on its mounts. Blocks.
-pub(super) fn of_starting(record: &ContainerRecord, sharers: &[Sharer]) -> Vec<String> {
+pub(super) fn of_starting(record: &ContainerRecord, sharers: &[&Sharer]) -> Vec<String> {
     let records: Vec<&ContainerRecord> = sharers.iter().map(|sharer| &*sharer.record).collect();
     let mut directories = candidates(record, &records);
     directories.retain(|directory| {
@@ -31,21 +31,9 @@ pub(super) fn of_starting(record: &ContainerRecord, sharers: &[Sharer]) -> Vec<S
     directories
 }
 
-/// Returns the directory of the container's server, or else those on which it may be about to start one. Blocks.
-pub(super) fn of_sharer(sharer: &Sharer, starting: &ContainerRecord) -> Vec<String> {
-    let directories = candidates(&sharer.record, &[starting]);
-    if directories.is_empty() {
-        return directories;
-    }
-    match sharer.server_directory() {
-        Some(directory) => vec![directory.to_owned()],
-        None => directories,
-    }
-}
-
 /// Returns the data directories in the mounts that the container shares with the others. If its settings name some of
-/// them, it returns only those.
-fn candidates(record: &ContainerRecord, others: &[&ContainerRecord]) -> Vec<String> {
+/// them, it returns only those. Blocks.
+pub(super) fn candidates(record: &ContainerRecord, others: &[&ContainerRecord]) -> Vec<String> {
     let mut found = Vec::new();
     for mount in written_mounts(record) {
         if others.iter().any(|other| writes_to(other, mount)) {
