@@ -171,3 +171,6 @@ pub(crate) const DISK_INODES_PER_MILLISECOND: u64 = 200;
 pub(crate) const POSTGRES_SEARCH_DEPTH: usize = 2;
 /// The entries that this search reads. A database's volume has few, and one with uploads may have millions.
 pub(crate) const POSTGRES_SEARCH_ENTRIES: usize = 100;
+/// A container that has run for this long without a server is not about to start one. It allows for a script that first
+/// changes the owner of many files.
+pub(crate) const POSTGRES_START_MAX: Duration = Duration::from_mins(10);

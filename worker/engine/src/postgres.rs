@@ -13,6 +13,8 @@ mod sharer;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::containers::Containers;
+use crate::events::now;
+use crate::limits::POSTGRES_START_MAX;
 use crate::threads::Threads;
 use crate::{ContainerError, ContainerRecord, ContainerView};
 use data_user::{DataUser, USUAL_DIRECTORIES, are_alike, named_directory};
@@ -158,7 +160,13 @@ fn check_alone(record: &ContainerRecord, others: Vec<ContainerView>) -> Result<(
 fn check_directory(user: &DataUser, sharers: &[(&Sharer, DataUser)]) -> Result<(), ContainerError> {
     // While no server runs, a script may be about to start one. That counts only against a container like itself, so
     // that a backup tool does not keep the real server from starting.
-    let may_be_starting = || !user.names_server() && !sharers.iter().any(|(sharer, _)| sharer.runs_server());
+    let may_be_starting = || {
+        let has_server = sharers.iter().any(|(sharer, _)| sharer.runs_server());
+        let is_other_program = sharers
+            .iter()
+            .any(|(sharer, other)| user.resembles(other) && has_long_run_without_server(sharer, other));
+        !user.names_server() && !has_server && !is_other_program
+    };
     for (sharer, other) in sharers {
         if user.conflicts_with(other, || sharer.runs_server() || may_be_starting()) {
             let verb = if other.names_server() || sharer.runs_server() {
@@ -174,4 +182,12 @@ fn check_directory(user: &DataUser, sharers: &[(&Sharer, DataUser)]) -> Result<(
         }
     }
     Ok(())
+}
+
+/// A container that restarts its server, or is about to exit, has no server either, but has started one.
+fn has_long_run_without_server(sharer: &Sharer, user: &DataUser) -> bool {
+    sharer.started_at().is_some_and(|started_at| {
+        let age = now().since(started_at);
+        age >= POSTGRES_START_MAX && !user.had_server_start_within(age)
+    })
 }

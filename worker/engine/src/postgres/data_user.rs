@@ -5,6 +5,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use shoal_image::ContainerConfig;
 
@@ -24,6 +25,9 @@ const QUOTES: [char; 2] = ['"', '\''];
 
 /// `initdb` writes this file into the data directory.
 pub(super) const VERSION_FILE: &str = "PG_VERSION";
+
+/// The server writes this file at each start, and keeps it when it stops. A base backup lacks it.
+pub(super) const OPTIONS_FILE: &str = "postmaster.opts";
 
 /// The options with which the server only prints something.
 const INFORMATIVE_OPTIONS: [&str; 6] = ["--version", "-V", "--help", "-?", "--describe-config", "-C"];
@@ -87,8 +91,7 @@ impl DataUser {
     /// Returns whether this container must not start beside `running`. If the command of `running` does not name the
     /// server, `has_server` decides whether it is one. Blocks on the file system.
     pub(super) fn conflicts_with(&self, running: &Self, has_server: impl FnOnce() -> bool) -> bool {
-        let is_of_same_service = self.service.is_some() && self.service == running.service;
-        let may_be_server = self.names_server() || is_of_same_service || self.repeats_script_of(running);
+        let may_be_server = self.names_server() || self.resembles(running);
         if !may_be_server || !self.shares_directory_with(running) {
             return false;
         }
@@ -97,6 +100,12 @@ impl DataUser {
             Program::Server | Program::WrappedServer => self.has_database(),
             Program::Unknown => self.has_database() && has_server(),
         }
+    }
+
+    /// Returns whether this container is a server if `running` is one.
+    pub(super) fn resembles(&self, running: &Self) -> bool {
+        let is_of_same_service = self.service.is_some() && self.service == running.service;
+        is_of_same_service || self.repeats_script_of(running)
     }
 
     fn repeats_script_of(&self, running: &Self) -> bool {
@@ -116,6 +125,15 @@ impl DataUser {
 
     pub(super) fn names_server(&self) -> bool {
         self.program != Program::Unknown
+    }
+
+    /// Returns whether a server was started on the directory at most `period` ago. Blocks on the file system.
+    pub(super) fn had_server_start_within(&self, period: Duration) -> bool {
+        let subdirectory = self.directory.join(USUAL_SUBDIRECTORY);
+        [&self.directory, &subdirectory]
+            .into_iter()
+            .filter_map(|directory| fs::metadata(directory.join(OPTIONS_FILE)).ok()?.modified().ok())
+            .any(|at| at.elapsed().unwrap_or_default() <= period)
     }
 
     /// Blocks on the file system.
@@ -403,6 +421,18 @@ mod tests {
             };
             assert_eq!(named_directory(&config).as_deref(), Some(directory), "{command}");
         }
+    }
+
+    #[test]
+    fn the_options_file_dates_the_last_start_of_a_server() {
+        let root = tempfile::tempdir().unwrap();
+        let app = user("", "/app", bind(root.path(), DATA));
+        assert!(!app.had_server_start_within(Duration::MAX));
+        let file = fs::File::create(root.path().join(OPTIONS_FILE)).unwrap();
+        file.set_modified(std::time::SystemTime::now() - Duration::from_hours(2))
+            .unwrap();
+        assert!(!app.had_server_start_within(Duration::from_hours(1)));
+        assert!(app.had_server_start_within(Duration::from_hours(3)));
     }
 
     #[test]

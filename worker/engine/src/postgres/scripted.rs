@@ -5,12 +5,10 @@ use std::collections::VecDeque;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::data_user::OPTIONS_FILE;
 use super::sharer::Sharer;
 use crate::limits::{POSTGRES_SEARCH_DEPTH, POSTGRES_SEARCH_ENTRIES};
 use crate::{ContainerRecord, MountPoint};
-
-/// The server writes this file at each start, and keeps it when it stops. A base backup lacks it.
-const OPTIONS_FILE: &str = "postmaster.opts";
 
 /// Returns whether both containers write to one volume or host path.
 pub(super) fn share_mount(one: &ContainerRecord, other: &ContainerRecord) -> bool {

@@ -8,6 +8,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use shoal_proto::model::Timestamp;
+
 use super::data_user::{SERVER_NAMES, VERSION_FILE};
 use crate::ps::{Process, list_processes};
 use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
@@ -34,6 +36,14 @@ impl Sharer {
             state: view.state,
             server: OnceCell::new(),
         }
+    }
+
+    /// Returns `None` if the container is still being started.
+    pub(super) fn started_at(&self) -> Option<Timestamp> {
+        let RunState::Running { started_at, .. } = self.state else {
+            return None;
+        };
+        Some(started_at)
     }
 
     /// Blocks at first.
