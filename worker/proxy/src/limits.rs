@@ -207,9 +207,11 @@ pub(crate) const ROUTE_PROBE_LATE: Duration = Duration::from_secs(1);
 /// The failing and slow routes that a node reports. The leader accepts no more.
 pub(crate) const ROUTE_PROBE_FINDINGS_MAX: usize = 1000;
 
-/// The pages that are remembered for each route, to notice when they begin to give 404. Each takes about 100 bytes.
+/// The pages that are remembered for each host name, to notice when they begin to give 404. Each takes about 100 bytes.
 pub(crate) const SERVED_PAGES_MAX: u64 = 128;
 /// How long after its last request a page cannot be displaced by another.
 pub(crate) const PAGE_KEPT_FOR: Duration = Duration::from_mins(10);
 /// A 404 counts only if nobody has got the page for this long. A private page gives 404 to some visitors.
 pub(crate) const PAGE_LOST_AFTER: Duration = Duration::from_secs(20);
+/// The same for a page that has seemed lost before. It exceeds the window of the nodes' reports.
+pub(crate) const PAGE_EXCUSED_FOR: Duration = Duration::from_mins(5);

@@ -195,9 +195,6 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, A
     let normal = normalize_path(uri.path());
     record.client = origin.address;
     record.url = [origin.scheme(), "://", shortened(&name), shortened(&normal)].concat();
-    if head.method == Method::GET {
-        record.page = Some(PageId::new(&name, &normal, uri.query()));
-    }
 
     let host = table.host(&name).ok_or(StatusCode::NOT_FOUND)?;
     if let Some(answer) = challenge_answer(host, &normal) {
@@ -214,6 +211,8 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, A
     }
     let mut rule = path::find_rule(host, &normal)?;
     record.route = Some(Arc::clone(&rule.counters));
+    let page = PageId::new(&name, &normal, uri.query());
+    record.page = Some((page, Arc::clone(&host.served_pages)));
     let mut matched = Matched {
         table: &table,
         host,

@@ -1,13 +1,13 @@
-//! Remembers some of the pages that a route has served, so that a 404 for one of them can be told from those that
+//! Remembers some of the pages that a host name has served, so that a 404 for one of them can be told from those that
 //! scanners cause. It keeps only hashes.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Instant;
 
-use hyper::StatusCode;
+use hyper::{Method, StatusCode};
 
-use crate::limits::{PAGE_KEPT_FOR, PAGE_LOST_AFTER, SERVED_PAGES_MAX};
+use crate::limits::{PAGE_EXCUSED_FOR, PAGE_KEPT_FOR, PAGE_LOST_AFTER, SERVED_PAGES_MAX};
 
 /// The hash of a URL and its query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +18,10 @@ impl PageId {
         let mut hasher = DefaultHasher::new();
         (host, path, query).hash(&mut hasher);
         Self(hasher.finish())
+    }
+
+    fn slot(self) -> u64 {
+        self.0 % SERVED_PAGES_MAX
     }
 }
 
@@ -30,33 +34,66 @@ pub(crate) struct ServedPages {
 #[derive(Debug)]
 struct Page {
     id: PageId,
-    served_at: Instant,
     requested_at: Instant,
+    /// A 404 before this time does not count.
+    lost_from: Instant,
+    /// A 404 has counted since the page was last served.
+    was_lost: bool,
 }
 
 impl ServedPages {
-    /// Records a task's answer to a GET request, and returns whether it shows that the page is lost.
-    pub(crate) fn observe(&mut self, id: PageId, status: StatusCode, now: Instant) -> bool {
-        let slot = id.0 % SERVED_PAGES_MAX;
-        if status.is_success() || status == StatusCode::NOT_MODIFIED {
-            let is_taken = |page: &Page| page.id != id && now < page.requested_at + PAGE_KEPT_FOR;
-            if !self.slots.get(&slot).is_some_and(is_taken) {
-                let page = Page {
-                    id,
-                    served_at: now,
-                    requested_at: now,
-                };
-                self.slots.insert(slot, page);
+    /// Records a task's answer, and returns whether it shows that the page is lost.
+    pub(crate) fn observe(&mut self, id: PageId, method: &Method, status: StatusCode, now: Instant) -> bool {
+        let is_get = method == Method::GET;
+        let is_served = is_get && (status.is_success() || status == StatusCode::NOT_MODIFIED);
+        let Some(page) = self.slots.get_mut(&id.slot()).filter(|page| page.id == id) else {
+            if is_served {
+                self.remember(id, now);
             }
             return false;
+        };
+        if is_served {
+            page.record_success(now);
+        } else if is_get && status == StatusCode::NOT_FOUND {
+            return page.record_absence(now);
+        } else if method == Method::DELETE && status.is_success() {
+            self.slots.remove(&id.slot());
         }
-        match self.slots.get_mut(&slot) {
-            Some(page) if page.id == id && status == StatusCode::NOT_FOUND => {
-                page.requested_at = now;
-                now >= page.served_at + PAGE_LOST_AFTER
-            }
-            Some(_) | None => false,
+        false
+    }
+
+    fn remember(&mut self, id: PageId, now: Instant) {
+        let is_in_use = |other: &Page| now < other.requested_at + PAGE_KEPT_FOR;
+        if !self.slots.get(&id.slot()).is_some_and(is_in_use) {
+            let page = Page {
+                id,
+                requested_at: now,
+                lost_from: now + PAGE_LOST_AFTER,
+                was_lost: false,
+            };
+            self.slots.insert(id.slot(), page);
         }
+    }
+}
+
+impl Page {
+    fn record_success(&mut self, now: Instant) {
+        // A page that seemed lost and is served again may give 404 only to some visitors.
+        let excuse = if self.was_lost {
+            PAGE_EXCUSED_FOR
+        } else {
+            PAGE_LOST_AFTER
+        };
+        self.lost_from = self.lost_from.max(now + excuse);
+        self.requested_at = now;
+        self.was_lost = false;
+    }
+
+    /// Returns whether the 404 counts.
+    fn record_absence(&mut self, now: Instant) -> bool {
+        self.requested_at = now;
+        self.was_lost = now >= self.lost_from;
+        self.was_lost
     }
 }
 
@@ -70,25 +107,28 @@ mod tests {
     fn only_a_page_that_nobody_gets_any_more_is_lost() {
         let start = Instant::now();
         let mut pages = ServedPages::default();
-        let mut is_lost = |query: &str, status: StatusCode, second: u64| {
+        let mut is_lost = |method: Method, query: &str, status: u16, second: u64| {
             let id = PageId::new("shop.test", "/item", Some(query));
-            pages.observe(id, status, start + Duration::from_secs(second))
+            let status = StatusCode::from_u16(status).unwrap();
+            pages.observe(id, &method, status, start + Duration::from_secs(second))
         };
-        assert!(!is_lost("id=1", StatusCode::OK, 0));
-        assert!(!is_lost("id=2", StatusCode::NOT_FOUND, 100), "it has never worked");
-        assert!(!is_lost("id=1", StatusCode::GONE, 100));
-        assert!(is_lost("id=1", StatusCode::NOT_FOUND, 100));
+        is_lost(Method::GET, "id=1", 200, 0);
+        assert!(!is_lost(Method::GET, "id=1", 404, 5), "some visitors still get it");
+        assert!(!is_lost(Method::GET, "id=2", 404, 100), "it has never worked");
+        assert!(!is_lost(Method::GET, "id=1", 410, 100));
+        assert!(is_lost(Method::GET, "id=1", 404, 100));
 
         for other in 0..10 * SERVED_PAGES_MAX {
-            is_lost(&format!("page={other}"), StatusCode::OK, 110);
+            is_lost(Method::GET, &format!("page={other}"), 200, 110);
         }
-        assert!(is_lost("id=1", StatusCode::NOT_FOUND, 120), "others do not displace it");
+        assert!(is_lost(Method::GET, "id=1", 404, 120), "others do not displace it");
 
-        assert!(!is_lost("id=1", StatusCode::NOT_MODIFIED, 130));
-        assert!(
-            !is_lost("id=1", StatusCode::NOT_FOUND, 135),
-            "some visitors still get it"
-        );
+        is_lost(Method::GET, "id=1", 304, 130);
+        assert!(!is_lost(Method::GET, "id=1", 404, 200), "it may be private");
+        assert!(is_lost(Method::GET, "id=1", 404, 500));
+
+        is_lost(Method::DELETE, "id=1", 204, 510);
+        assert!(!is_lost(Method::GET, "id=1", 404, 600), "it was deleted on purpose");
         assert!(pages.slots.len() as u64 <= SERVED_PAGES_MAX);
     }
 }

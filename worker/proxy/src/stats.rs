@@ -47,7 +47,7 @@ pub struct Traffic {
     /// The responses with status 429, whether the proxy or a task gave it.
     #[serde(default)]
     pub rate_limited: u64,
-    /// The responses with status 404 for pages that the route has served before. It is 0 in a task's counters.
+    /// The responses with status 404 for pages that the host name has served before. It is 0 in a task's counters.
     #[serde(default)]
     pub lost_pages: u64,
 }
@@ -64,7 +64,6 @@ pub(crate) struct Counters {
     truncated: AtomicU64,
     rate_limited: AtomicU64,
     lost_pages: AtomicU64,
-    served_pages: Mutex<ServedPages>,
     pub(crate) is_refused: AtomicBool,
     /// When the latest requests ended, and whether they failed.
     latest: Mutex<VecDeque<(Instant, bool)>>,
@@ -179,8 +178,8 @@ pub(crate) struct Record {
     pub(crate) client: IpAddr,
     pub(crate) method: Method,
     pub(crate) url: String,
-    /// Set for a GET request.
-    pub(crate) page: Option<PageId>,
+    /// The request's page, and those that its host name has served.
+    pub(crate) page: Option<(PageId, Arc<Mutex<ServedPages>>)>,
     pub(crate) patience: Patience,
     pub(crate) route: Option<Arc<Counters>>,
     pub(crate) task: Option<Arc<Counters>>,
@@ -225,8 +224,11 @@ impl Record {
                 counters.add_recent(self.start + time, status.is_server_error());
             }
         }
-        if is_answer_of_task && let (Some(route), Some(page)) = (&self.route, self.page) {
-            let is_lost = lock(&route.served_pages).observe(page, status, self.start + time);
+        if is_answer_of_task
+            && let Some(route) = &self.route
+            && let Some((page, served)) = &self.page
+        {
+            let is_lost = lock(served).observe(*page, &self.method, status, self.start + time);
             if is_lost {
                 route.lost_pages.fetch_add(1, Relaxed);
             }

@@ -10,7 +10,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -28,6 +28,7 @@ use crate::gauge::Gauge;
 use crate::header_edits::HeaderEdits;
 use crate::pause::Pause;
 use crate::rate_limit::Limiter;
+use crate::served_pages::ServedPages;
 use crate::stats::Counters;
 use crate::task_tls::Trust;
 use crate::upstream::{Backend, Upstream, opaque};
@@ -54,6 +55,8 @@ pub(crate) struct VirtualHost {
     pub(crate) record: Option<Arc<HostRecord>>,
     pub(crate) key: Option<Arc<CertifiedKey>>,
     pub(crate) pause: Option<Arc<Pause>>,
+    /// It belongs to the host name, because a page can be lost when its path passes to another route.
+    pub(crate) served_pages: Arc<Mutex<ServedPages>>,
 }
 
 /// A route, with the backends, middleware and counters that serve its requests.
@@ -213,6 +216,11 @@ impl Table {
         }
         for host in next.hosts.values_mut() {
             host.rules.sort_by_key(|rule| Reverse(rule.route.path.len()));
+        }
+        for (name, host) in &mut next.hosts {
+            if let Some(previous) = self.hosts.get(name) {
+                host.served_pages = Arc::clone(&previous.served_pages);
+            }
         }
         self.collect_dropped_upstreams(&next, removed);
         next
