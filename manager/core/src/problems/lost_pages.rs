@@ -11,7 +11,7 @@ use super::rollbacks::release_before_errors;
 use super::route_causes::change_nearby;
 use super::route_start::failing_since;
 use super::route_symptoms::mounted_files;
-use crate::limits::ROUTE_DOWN_PERCENT;
+use crate::limits::{ERROR_RATE_LINGERS, ROUTE_DOWN_PERCENT};
 use crate::names::node_name;
 
 const NOT_FOUND: u16 = 404;
@@ -28,7 +28,8 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_pro
     );
     let mut fix = format!(
         "`shoal route logs --status 404 {}` shows which. If you have removed them on purpose, redirect them, answer \
-         with status 410, or silence this problem.",
+         with status 410, or silence this problem. It also ends if nobody asks for them or the proxy restarts, so \
+         check them yourself.",
         service.spec.name
     );
     let since = failing_since(check, url, None);
@@ -49,6 +50,9 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_pro
     let finding = check.add(Rule::RouteErrors, &format!("Pages of {url} are missing"), &cause, &fix);
     if is_site_down {
         finding.problem.severity = Severity::Critical;
+    } else {
+        // The share rises until the earlier requests have left it. A warning before that would be a second message.
+        finding.expected_until = since + ERROR_RATE_LINGERS;
     }
     // A site with several names gives one message.
     finding.suspects.extend(route_suspects(tables, service));
