@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use shoal_proto::model::{
-    NodeId, NodeState, ProbeFault, ProblemSubject, Route, Rule, Service, ServiceId, Severity, SubjectKind, Timestamp,
+    NodeId, NodeState, ProbeFault, ProblemSubject, Route, Rule, Service, ServiceId, Severity, SubjectKind, TaskState,
+    Timestamp,
 };
 use shoal_syntax::label::ROUTE_CERTIFICATE;
 
@@ -22,6 +23,7 @@ use crate::limits::{
     ROUTE_EXPIRY_CRITICAL,
 };
 use crate::names::{node_name, utc};
+use crate::predicates::is_live;
 use crate::routes::{Leaf, certificate_status, named_service};
 use crate::store::Tables;
 
@@ -163,12 +165,23 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
 
 /// Finds the visitors who do not reach a service that works.
 fn check_working_route(check: &mut Check<'_>, service: &Service, url: &str) {
+    // Without a task, no probe is sent. A quiet site then has no errors, although it is down.
+    if lacks_running_task(check.tables, service) {
+        check.unknown.push(Rule::RouteErrors);
+    }
     let has_probe = is_watched(check.tables, service, url);
     rate_limits::check(check, service, url);
     lost_pages::check(check, service, url, has_probe);
     if has_probe {
         probes::check_diverted(check, service, url);
     }
+}
+
+/// Returns whether the service should have a running task, and has none.
+fn lacks_running_task(tables: &Tables, service: &Service) -> bool {
+    let mut tasks = tables.service_tasks(service.id);
+    let should_run = !service.is_asleep() && without_tasks(service).is_none();
+    should_run && !tasks.any(|task| is_live(task) && task.status.state == TaskState::Running)
 }
 
 fn describe_rate(tables: &Tables, rate: ErrorRate) -> String {

@@ -93,3 +93,17 @@ fn assert_outage_is_blamed_on_a_release(mut swarm: Swarm) {
         "{records:#?}"
     );
 }
+
+#[test]
+fn an_outage_does_not_end_while_no_task_can_start() {
+    let mut swarm = running();
+    swarm.fail_routes(&[SITE]);
+    swarm.report(HealthReport::default());
+    swarm.wait(120);
+    let outage = swarm.announced()[0].id;
+    swarm.release(site("error-device"), false);
+    swarm.wait(30);
+    swarm.fail_routes(&[]);
+    swarm.wait(600);
+    assert_eq!(swarm.host.plane.tables().problem_record(outage).unwrap().end, None);
+}
