@@ -126,6 +126,18 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "with the --read-only option",
         ],
     ),
+    (
+        LoggedError::QueryTimeout,
+        &["due to statement timeout", "maximum statement execution time exceeded"],
+    ),
+    (
+        LoggedError::PrivilegedPort,
+        &[
+            "bind() to *permission denied",
+            "bind: permission denied",
+            "listen eacces",
+        ],
+    ),
     (LoggedError::CacheFull, &["command not allowed when used memory"]),
     (
         LoggedError::Certificate,

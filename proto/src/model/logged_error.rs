@@ -19,6 +19,7 @@ pub enum LoggedError {
     /// Either the ephemeral ports are used up, or the program binds to an address that it does not have.
     LocalAddress,
     AddressInUse,
+    PrivilegedPort,
     MissingCode,
 
     // Its connections to servers
@@ -35,6 +36,7 @@ pub enum LoggedError {
     Schema,
     Privilege,
     Lock,
+    QueryTimeout,
     ReadOnlyDatabase,
     CacheFull,
     DamagedData,

@@ -34,6 +34,8 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::FilePermission => "a denied permission",
         LoggedError::LocalAddress => "that no local address or port is available",
         LoggedError::AddressInUse => "that its port is already in use",
+        LoggedError::PrivilegedPort => "that it may not listen on its port",
+        LoggedError::QueryTimeout => "that the database cancels a query after its statement timeout",
         LoggedError::MissingCode => "a missing module or library",
         LoggedError::NameLookup => "a host name that does not resolve",
         LoggedError::ConnectionRefused => "that a server refuses the connection",
@@ -84,6 +86,10 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
         LoggedError::AddressInUse => {
             "stop the other program that shares its network and has that port, or choose another port".to_owned()
         }
+        LoggedError::PrivilegedPort => {
+            "choose a port above 1023, or set the service's sysctl net.ipv4.ip_unprivileged_port_start to 0".to_owned()
+        }
+        LoggedError::QueryTimeout => "make the query faster, as with an index, or raise statement_timeout".to_owned(),
         LoggedError::MissingCode => {
             "add what the log names to the image, and check that no mount hides it or has lost it".to_owned()
         }

@@ -61,7 +61,9 @@ fn logged_by<'a>(check: &Check<'a>, service: &'a Service) -> Option<Logged<'a>> 
 
 /// Returns whether a server logs this error about the requests of a client.
 fn is_about_client(error: LoggedError) -> bool {
-    use LoggedError::{ConnectionLimit, Lock, Login, MissingDatabase, Privilege, ReadOnlyDatabase, Schema};
+    use LoggedError::{
+        ConnectionLimit, Lock, Login, MissingDatabase, Privilege, QueryTimeout, ReadOnlyDatabase, Schema,
+    };
     [
         Login,
         ConnectionLimit,
@@ -69,6 +71,7 @@ fn is_about_client(error: LoggedError) -> bool {
         Schema,
         Privilege,
         Lock,
+        QueryTimeout,
         ReadOnlyDatabase,
     ]
     .contains(&error)
