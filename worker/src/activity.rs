@@ -16,7 +16,7 @@ use crate::limits::{
     ACTIVITY_PAUSE_FACTOR, ACTIVITY_PERIOD, ACTIVITY_SAMPLES, ACTIVITY_TASKS_MAX, BUSY_CPUS, IDLE_CPUS,
     LOGGED_ERROR_PERIOD,
 };
-use crate::logged_errors;
+use crate::logged_errors::ErrorWatch;
 
 /// Runs until the future is dropped.
 pub(crate) async fn sample_activity(
@@ -87,6 +87,7 @@ async fn sample(
 struct Window {
     observer: WaitObserver,
     samples: VecDeque<Sample>,
+    errors: ErrorWatch,
     logged_error: Option<LoggedError>,
     log_read_at: Option<Instant>,
 }
@@ -118,7 +119,7 @@ impl Window {
         });
         let is_log_due = self.log_read_at.is_none_or(|at| at.elapsed() >= LOGGED_ERROR_PERIOD);
         if is_log_due && let Some(log) = &container.record.log.path {
-            self.logged_error = logged_errors::repeated(log, shoal_engine::events::now());
+            self.logged_error = self.errors.read(log, shoal_engine::events::now());
             self.log_read_at = Some(Instant::now());
         }
     }

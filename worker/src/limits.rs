@@ -266,6 +266,9 @@ pub(crate) const LOGGED_ERROR_AGE_MAX: Duration = Duration::from_secs(60);
 pub(crate) const LOGGED_ERROR_LAST_LINES: usize = 8;
 /// How often a running task must have logged an error.
 pub(crate) const LOGGED_ERROR_REPEATS: usize = 2;
+/// An error is routine if it was logged in both of these minutes before a site's failure was noticed. That takes up to
+/// a minute and a half.
+pub(crate) const ROUTINE_ERROR_MINUTES: [u64; 2] = [3, 2];
 /// How often the log of a failing site's task is searched.
 pub(crate) const LOGGED_ERROR_PERIOD: Duration = Duration::from_secs(5);
 

@@ -1,13 +1,16 @@
 //! Recognizes common errors at the end of a task's log, when the task fails or while its site does. The managers turn
 //! the kind of error into advice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
 use shoal_engine::{ExitInfo, read_log_end};
 use shoal_proto::model::{LoggedError, Timestamp};
 
-use crate::limits::{LOGGED_ERROR_AGE_MAX, LOGGED_ERROR_BYTES, LOGGED_ERROR_LAST_LINES, LOGGED_ERROR_REPEATS};
+use crate::limits::{
+    LOGGED_ERROR_AGE_MAX, LOGGED_ERROR_BYTES, LOGGED_ERROR_LAST_LINES, LOGGED_ERROR_REPEATS, ROUTINE_ERROR_MINUTES,
+};
 
 /// The messages of the C library, of common runtimes and of common databases, in lower case. `*` stands for any text.
 /// If a line has several, the first row counts.
@@ -201,9 +204,44 @@ pub(crate) fn before_exit(log: &Path, exit: &ExitInfo) -> Option<LoggedError> {
     last_error(&recent_lines(log, exit.started_at, exit.finished_at))
 }
 
-/// Returns the error that a running container keeps logging. Blocks.
-pub(crate) fn repeated(log: &Path, now: Timestamp) -> Option<LoggedError> {
-    most_frequent_error(&recent_lines(log, Timestamp::default(), now))
+/// Finds the error that a running container has begun to log, in repeated reads while its site fails.
+#[derive(Debug, Default)]
+pub(crate) struct ErrorWatch {
+    /// The errors that it logged steadily before the failure, as a health check can cause. `None` before the first read.
+    routine: Option<BTreeSet<LoggedError>>,
+}
+
+impl ErrorWatch {
+    /// Blocks.
+    pub(crate) fn read(&mut self, log: &Path, now: Timestamp) -> Option<LoggedError> {
+        let mut errors = Vec::new();
+        for record in read_log_end(log, LOGGED_ERROR_BYTES).unwrap_or_default() {
+            if let Some(error) = recognize(&String::from_utf8_lossy(&record.line)) {
+                errors.push((error, now.since(record.time)));
+            }
+        }
+        self.most_frequent(&errors)
+    }
+
+    /// `errors` have their ages.
+    fn most_frequent(&mut self, errors: &[(LoggedError, Duration)]) -> Option<LoggedError> {
+        let in_minute = |minute: u64| -> BTreeSet<LoggedError> {
+            let matching = errors.iter().filter(|(_, age)| age.as_secs() / 60 == minute);
+            matching.map(|(error, _)| *error).collect()
+        };
+        let [earlier, later] = ROUTINE_ERROR_MINUTES;
+        let routine = self
+            .routine
+            .get_or_insert_with(|| &in_minute(earlier) & &in_minute(later));
+        let mut counts: BTreeMap<LoggedError, usize> = BTreeMap::new();
+        for (error, age) in errors {
+            if *age < LOGGED_ERROR_AGE_MAX && !routine.contains(error) {
+                *counts.entry(*error).or_default() += 1;
+            }
+        }
+        let (error, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+        (count >= LOGGED_ERROR_REPEATS).then_some(error)
+    }
 }
 
 /// A log that cannot be read has no lines, because the result only adds to a diagnosis.
@@ -216,23 +254,16 @@ fn recent_lines(log: &Path, started_at: Timestamp, now: Timestamp) -> Vec<String
         .collect()
 }
 
-/// An error that many other lines have followed did not end the program. The lines of a stack trace do not count.
+/// An error that many other lines have followed did not end the program. The lines of a stack trace do not count. Nor
+/// did one before Python's report of the final exception.
 fn last_error(lines: &[String]) -> Option<LoggedError> {
     lines
         .iter()
         .rev()
         .filter(|line| !line.starts_with(char::is_whitespace))
         .take(LOGGED_ERROR_LAST_LINES)
+        .take_while(|line| !line.starts_with("Traceback "))
         .find_map(|line| recognize(line))
-}
-
-fn most_frequent_error(lines: &[String]) -> Option<LoggedError> {
-    let mut counts: BTreeMap<LoggedError, usize> = BTreeMap::new();
-    for error in lines.iter().filter_map(|line| recognize(line)) {
-        *counts.entry(error).or_default() += 1;
-    }
-    let (error, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
-    (count >= LOGGED_ERROR_REPEATS).then_some(error)
 }
 
 fn recognize(line: &str) -> Option<LoggedError> {
@@ -297,13 +328,23 @@ mod tests {
         assert_eq!(last_error(&lines(&crash)), Some(LoggedError::HeapFull));
         let later_work = "GET / 200\n".repeat(LOGGED_ERROR_LAST_LINES);
         assert_eq!(last_error(&lines(&format!("{error}{later_work}"))), None);
+        let retried = "connection refused\nconnected\nTraceback (most recent call last):\nKeyError: 'id'";
+        assert_eq!(last_error(&lines(retried)), None);
     }
 
     #[test]
-    fn a_single_error_does_not_explain_a_failing_site() {
-        let once = "Connection refused\n";
-        assert_eq!(most_frequent_error(&lines(once)), None);
-        let log = "database is locked\n".repeat(3) + &once.repeat(2);
-        assert_eq!(most_frequent_error(&lines(&log)), Some(LoggedError::Lock));
+    fn only_a_new_and_repeated_error_explains_a_failing_site() {
+        let every = |period: usize, span: u64, error: LoggedError| -> Vec<(LoggedError, Duration)> {
+            let ages = (0..span).step_by(period).map(Duration::from_secs);
+            ages.map(|age| (error, age)).collect()
+        };
+        let health_checks = every(5, 600, LoggedError::MissingDatabase);
+        let mut watch = ErrorWatch::default();
+        let once = every(60, 60, LoggedError::Lock);
+        assert_eq!(watch.most_frequent(&[health_checks.clone(), once].concat()), None);
+        // It does not become routine while the failure lasts.
+        let for_long = every(20, 600, LoggedError::Lock);
+        let found = watch.most_frequent(&[health_checks, for_long].concat());
+        assert_eq!(found, Some(LoggedError::Lock));
     }
 }
