@@ -10,8 +10,8 @@ use super::remedies::{in_compose_file, more_processes};
 /// The exit codes of a program that SIGKILL or SIGTERM has ended.
 pub(crate) const KILLED_CODES: [i32; 2] = [137, 143];
 
-/// The lowest limit of open files that a remedy advises.
-const OPEN_FILES_MIN: i64 = 65_536;
+/// The lowest limit of open files that a remedy advises. It is the kernel's default hard limit, which any node can grant.
+const OPEN_FILES_MIN: i64 = 4096;
 
 /// Returns the error with which the task has failed. The log of a task that someone has killed explains nothing.
 pub(crate) fn of_failed(task: &Task) -> Option<LoggedError> {

@@ -44,6 +44,19 @@ pub(super) fn logged_cause(check: &Check<'_>, site: &Service, servers: &[&Servic
         sentence(&remedy),
         logs_command(&link.service.spec.name)
     );
+    let may_lack_data = [
+        LoggedError::Schema,
+        LoggedError::MissingDatabase,
+        LoggedError::DamagedData,
+    ]
+    .contains(&error);
+    let mut restores = servers
+        .iter()
+        .chain([&site])
+        .filter_map(|owner| for_damaged_files(check.tables, &owner.spec.name, 1));
+    if may_lack_data && let Some(restore) = restores.next() {
+        fix = format!("{fix} {}", sentence(&restore));
+    }
     let restart = restart_command(&site.spec.name);
     if !fix.contains(&restart) {
         fix += &format!(" If the site still fails after the repair, restart it with {restart}.");
@@ -77,7 +90,7 @@ fn is_about_client(error: LoggedError) -> bool {
     .contains(&error)
 }
 
-/// Adds the commands that are right only for the service at which the error arises.
+/// Gives the command that is right only for the service at which the error arises.
 fn own_remedy(tables: &Tables, link: Link<'_>, error: LoggedError) -> String {
     let spec = &link.service.spec;
     let is_site = tables.route_spec(link.service.id).is_some();
@@ -87,11 +100,6 @@ fn own_remedy(tables: &Tables, link: Link<'_>, error: LoggedError) -> String {
             spec.name,
             in_compose_file(spec, "shm_size", SHARED_MEMORY_SIZE)
         );
-    }
-    if error == LoggedError::DamagedData
-        && let Some(restore) = for_damaged_files(tables, &spec.name, link.task.slot)
-    {
-        return restore;
     }
     remedy(spec, error)
 }

@@ -135,6 +135,9 @@ fn for_failed_start(tables: &Tables, task: &Task) -> String {
             "If the log driver fails, make its server reachable from {node}."
         ));
     }
+    if !container.ulimits.is_empty() {
+        steps.push(format!("If {node} cannot grant a ulimit, lower it."));
+    }
     if container.user.is_some() {
         steps.push("If the image lacks the service's user or group, give its number instead.".to_owned());
     }

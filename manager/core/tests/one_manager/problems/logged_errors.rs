@@ -107,7 +107,7 @@ fn the_last_error_explains_an_exit_but_not_a_kill() {
         swarm.wait(200);
         let problem = &swarm.announced()[0].problem;
         let has_cause = problem.cause.contains("Its log reports too many open files.");
-        let has_fix = problem.fix.contains("--ulimit-add nofile=65536");
+        let has_fix = problem.fix.contains("--ulimit-add nofile=4096");
         assert_eq!([has_cause, has_fix], [is_named; 2], "{problem:?}");
     }
 }
