@@ -142,7 +142,11 @@ fn describe_move(tables: &Tables, service: &Service, task: &Task, since: Timesta
     let moved_at = history.get(last_elsewhere + 1)?.meta.created_at;
     // A task that failed there too shows that the node makes no difference.
     let worked_there = departed.status.state >= TaskState::Running && !has_failed(departed);
-    if !worked_there || !is_shortly_before(moved_at, since) {
+    let arrived = history.get(last_elsewhere + 1..)?;
+    let works_here = arrived
+        .iter()
+        .any(|task| has_worked_before(tables, service, task, since));
+    if !worked_there || works_here || !is_shortly_before(moved_at, since) {
         return None;
     }
     let old_node = departed.node?;
@@ -161,6 +165,20 @@ fn describe_move(tables: &Tables, service: &Service, task: &Task, since: Timesta
         fix = format!("{fix} {}", way_back(tables, service, task, node));
     }
     Some((cause, fix))
+}
+
+/// Returns whether a job's task has completed, or a site's has passed its probes, before `since`.
+fn has_worked_before(tables: &Tables, service: &Service, task: &Task, since: Timestamp) -> bool {
+    if service.spec.mode.is_job() {
+        return task.status.state == TaskState::Complete;
+    }
+    let is_probed = tables
+        .route_spec(service.id)
+        .is_some_and(|routes| routes.probes().next().is_some());
+    // The probes ask the tasks in turn.
+    let tasks = tables.service_tasks(service.id).filter(|task| is_live(task)).count();
+    let round = ROUTE_DOWN_DELAY.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
+    is_probed && task.status.running_since().is_some_and(|at| since.since(at) > round)
 }
 
 /// Returns the advice for moving a task back to its earlier node.

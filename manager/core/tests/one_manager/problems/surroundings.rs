@@ -6,9 +6,11 @@ use shoal_manager_core::Input;
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
     ActorKind, Availability, ControlRequest, DiskFault, EndpointMode, FailingRoute, HealthReport, IpamConfig, Mount,
-    MountKind, NetworkAttachmentSpec, NetworkSpec, PathFaults, Rollback, Rule, ServiceMode, ServiceSpec, UpdateOrder,
+    MountKind, NetworkAttachmentSpec, NetworkSpec, NodeId, PathFaults, Rollback, Rule, ServiceMode, ServiceSpec,
+    UpdateOrder,
 };
 
+use super::advice::probed;
 use super::causes::{expect, labelled};
 use super::incidents::with_volume;
 use super::{SITE, Swarm, WORKER_SESSION, in_stack, on_worker, service, shop, with_routes, worker};
@@ -188,16 +190,29 @@ fn errors_follow_a_default_of_the_swarm() {
     );
 }
 
+fn set_availability(swarm: &mut Swarm, node: NodeId, availability: Availability) {
+    let stored = swarm.host.plane.tables().node(node).unwrap();
+    let version = stored.meta.version;
+    let mut spec = stored.spec.clone();
+    spec.availability = availability;
+    swarm.send(ControlRequest::UpdateNode { node, version, spec });
+    swarm.wait(10);
+}
+
+#[test]
+fn a_move_is_not_blamed_once_probes_have_passed_on_the_new_node() {
+    let mut swarm = Swarm::new();
+    set_availability(&mut swarm, node(), Availability::Pause);
+    swarm.create(probed(service("web", 1)));
+    set_availability(&mut swarm, node(), Availability::Active);
+    set_availability(&mut swarm, worker(), Availability::Drain);
+    swarm.wait(150);
+    swarm.fail_routes(&[SITE]);
+    expect(&mut swarm, "5xx status", "shoal service logs --tail 20 web");
+}
+
 #[test]
 fn errors_after_a_drain_name_the_move() {
-    let set_availability = |swarm: &mut Swarm, node, availability| {
-        let stored = swarm.host.plane.tables().node(node).unwrap();
-        let version = stored.meta.version;
-        let mut spec = stored.spec.clone();
-        spec.availability = availability;
-        swarm.send(ControlRequest::UpdateNode { node, version, spec });
-        swarm.wait(10);
-    };
     let moved = "after web.1 moved from two to one";
     let constrain = format!("shoal service update --constraint-add node.id=={} web", worker());
     for (delay, availability, cause, command) in [
