@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use shoal_manager_core::Input;
 use shoal_manager_core::alerts::{Planner, Standing};
 use shoal_manager_core::problems::without_leader;
+use shoal_manager_core::{Input, explain};
 use shoal_proto::model::{
     ActorKind, AlertChannelSpec, AlertRequest, ControlRequest, HealthReport, HostPause, Id, Mount, MountKind,
     NodePressure, PathFaults, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RestartCondition,
@@ -659,6 +659,13 @@ fn a_run_that_still_retries_is_not_forced() {
     swarm.wait(200);
     let fix = &swarm.announced()[0].problem.fix;
     assert!(fix.contains("retried by itself") && !fix.contains("--force"), "{fix}");
+    let tables = swarm.host.plane.tables();
+    let explanation = explain::service(tables, tables.service_named("web").unwrap(), swarm.host.now);
+    let remedy = &explanation.tasks[0].remedy;
+    assert!(
+        remedy.contains("service logs") && !remedy.contains("--force"),
+        "{remedy}"
+    );
 }
 
 #[test]
