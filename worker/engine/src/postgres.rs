@@ -3,12 +3,14 @@
 //! PostgreSQL's lock file holds a process ID, and its second defence is a System V memory segment. Neither means anything
 //! in another container, so both servers start and overwrite each other's commits.
 //!
-//! Other programs may share the directory, as backup tools do. [`data_user`] distinguishes them from servers.
+//! Other programs may share the directory, as backup tools do. [`command`] distinguishes them from servers.
 //! [`scripted`] finds a directory that only a start script knows.
 
+mod command;
 mod data_user;
 mod scripted;
 mod sharer;
+mod shell;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -17,7 +19,8 @@ use crate::events::now;
 use crate::limits::POSTGRES_START_MAX;
 use crate::threads::Threads;
 use crate::{ContainerError, ContainerRecord, ContainerView};
-use data_user::{DataUser, USUAL_DIRECTORIES, are_alike, named_directory};
+use command::named_directory;
+use data_user::{DataUser, USUAL_DIRECTORIES, are_alike};
 use sharer::Sharer;
 
 #[derive(Debug)]

@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use shoal_proto::model::Timestamp;
 
-use super::data_user::{SERVER_NAMES, VERSION_FILE};
+use super::command::SERVER_NAMES;
+use super::data_user::VERSION_FILE;
 use crate::ps::{Process, list_processes};
 use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
 
