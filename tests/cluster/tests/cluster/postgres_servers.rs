@@ -142,6 +142,14 @@ fn a_directory_that_only_a_script_knows_has_one_server() {
 
     create("other", "invoices");
     databases.query("other", "select");
+
+    // A mount of the directory itself reaches the same data.
+    let subpath = databases
+        .container
+        .replace("dst=/data ", "dst=/data/db,volume-subpath=orders ");
+    let run = format!("run --rm {subpath} postgres");
+    let error = swarm.cli(0, &run.split(' ').collect::<Vec<_>>()).expect_failure();
+    assert!(error.contains("already runs PostgreSQL"), "{error}");
 }
 
 #[test]

@@ -10,7 +10,10 @@ use super::sharer::Sharer;
 use crate::limits::{POSTGRES_SEARCH_DEPTH, POSTGRES_SEARCH_ENTRIES};
 use crate::{ContainerRecord, MountPoint};
 
-/// Returns whether both containers write to one volume or host path.
+/// Docker's label on the container of a service's task.
+const TASK_NAME_LABEL: &str = "com.docker.swarm.task.name";
+
+/// Returns whether both containers write to one volume or host path, or one of them to a part of the other's.
 pub(super) fn share_mount(one: &ContainerRecord, other: &ContainerRecord) -> bool {
     written_mounts(one).any(|mount| writes_to(other, mount))
 }
@@ -58,7 +61,15 @@ fn is_given_only_to(owner: &ContainerRecord, other: &ContainerRecord, directory:
         Some((key, _)) => settings(other).any(|own| own.starts_with(&format!("{key}="))),
         None => true,
     };
-    has_same_key && naming_setting(other, directory).is_none()
+    // An update may change a setting that has the directory's name by chance, such as `DB_HOST=db`.
+    let is_replacement = slot_of(owner).is_some() && slot_of(owner) == slot_of(other);
+    has_same_key && !is_replacement && naming_setting(other, directory).is_none()
+}
+
+/// Returns a task's name without its ID.
+fn slot_of(record: &ContainerRecord) -> Option<&str> {
+    let (slot, _) = record.config.labels.get(TASK_NAME_LABEL)?.rsplit_once('.')?;
+    Some(slot)
 }
 
 /// A tmpfs has no path on the host.
@@ -68,7 +79,7 @@ pub(super) fn written_mounts(record: &ContainerRecord) -> impl Iterator<Item = &
 }
 
 fn writes_to(record: &ContainerRecord, mount: &MountPoint) -> bool {
-    written_mounts(record).any(|own| own.source == mount.source)
+    written_mounts(record).any(|own| own.source.starts_with(&mount.source) || mount.source.starts_with(&own.source))
 }
 
 /// Returns the directories near the top of `root` in which a server has run, relative to it. It follows no link to a
