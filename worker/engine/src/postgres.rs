@@ -171,8 +171,10 @@ fn check_directory(user: &DataUser, sharers: &[(&Sharer, DataUser)]) -> Result<(
         !user.names_server() && !has_server && !is_other_program
     };
     for (sharer, other) in sharers {
-        if user.conflicts_with(other, || sharer.runs_server() || may_be_starting()) {
-            let verb = if other.names_server() || sharer.runs_server() {
+        // A command that was mistaken for a server must not keep the real one down for good.
+        let is_idle = || has_long_run_without_server(sharer, other) && !sharer.runs_server();
+        if user.conflicts_with(other, || sharer.runs_server() || may_be_starting()) && !is_idle() {
+            let verb = if sharer.runs_server() {
                 "already runs"
             } else {
                 "may be about to start"
