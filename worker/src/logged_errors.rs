@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use shoal_engine::{ExitInfo, read_log_end};
+use shoal_engine::{ExitInfo, LogRecord, read_log_end};
 use shoal_proto::model::{LoggedError, Timestamp};
 
 use crate::limits::{
@@ -201,7 +201,11 @@ pub(crate) fn before_exit(log: &Path, exit: &ExitInfo) -> Option<LoggedError> {
     if exit.code == 0 || exit.oom_killed {
         return None;
     }
-    last_error(&recent_lines(log, exit.started_at, exit.finished_at))
+    // A log that cannot be read has no lines, because the result only adds to a diagnosis.
+    let mut records = read_log_end(log, LOGGED_ERROR_BYTES).unwrap_or_default();
+    records
+        .retain(|record| record.time >= exit.started_at && exit.finished_at.since(record.time) < LOGGED_ERROR_AGE_MAX);
+    last_error(&records)
 }
 
 /// Finds the error that a running container has begun to log, in repeated reads while its site fails.
@@ -244,26 +248,23 @@ impl ErrorWatch {
     }
 }
 
-/// A log that cannot be read has no lines, because the result only adds to a diagnosis.
-fn recent_lines(log: &Path, started_at: Timestamp, now: Timestamp) -> Vec<String> {
-    let records = read_log_end(log, LOGGED_ERROR_BYTES).unwrap_or_default();
-    records
+/// An error that many other lines have followed did not end the program. The lines of a stack trace do not count.
+fn last_error(records: &[LogRecord]) -> Option<LoggedError> {
+    let mut lines = records.iter().collect::<Vec<_>>();
+    // Python names its final exception after a traceback, and only then flushes its earlier output.
+    if let Some(index) = records
         .iter()
-        .filter(|record| record.time >= started_at && now.since(record.time) < LOGGED_ERROR_AGE_MAX)
-        .map(|record| String::from_utf8_lossy(&record.line).into_owned())
-        .collect()
-}
-
-/// An error that many other lines have followed did not end the program. The lines of a stack trace do not count. Nor
-/// did one before Python's report of the final exception.
-fn last_error(lines: &[String]) -> Option<LoggedError> {
+        .rposition(|record| record.line.starts_with(b"Traceback "))
+    {
+        lines.drain(..index);
+        lines.retain(|record| record.stream == records[index].stream);
+    }
     lines
-        .iter()
+        .into_iter()
         .rev()
-        .filter(|line| !line.starts_with(char::is_whitespace))
+        .filter(|record| !record.line.first().is_some_and(u8::is_ascii_whitespace))
         .take(LOGGED_ERROR_LAST_LINES)
-        .take_while(|line| !line.starts_with("Traceback "))
-        .find_map(|line| recognize(line))
+        .find_map(|record| recognize(&String::from_utf8_lossy(&record.line)))
 }
 
 fn recognize(line: &str) -> Option<LoggedError> {
@@ -284,10 +285,23 @@ fn has_phrase(line: &str, phrase: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use shoal_engine::OutputStream;
+
     use super::*;
 
-    fn lines(text: &str) -> Vec<String> {
-        text.lines().map(str::to_owned).collect()
+    /// A line that begins with `>` is standard output.
+    fn lines(text: &str) -> Vec<LogRecord> {
+        let record = |line: &str| LogRecord {
+            stream: if line.starts_with('>') {
+                OutputStream::Stdout
+            } else {
+                OutputStream::Stderr
+            },
+            time: Timestamp::default(),
+            details: BTreeMap::new(),
+            line: line.to_owned().into(),
+        };
+        text.lines().map(record).collect()
     }
 
     #[test]
@@ -328,7 +342,8 @@ mod tests {
         assert_eq!(last_error(&lines(&crash)), Some(LoggedError::HeapFull));
         let later_work = "GET / 200\n".repeat(LOGGED_ERROR_LAST_LINES);
         assert_eq!(last_error(&lines(&format!("{error}{later_work}"))), None);
-        let retried = "connection refused\nconnected\nTraceback (most recent call last):\nKeyError: 'id'";
+        let retried =
+            "connection refused\nconnected\nTraceback (most recent call last):\nKeyError: 'id'\n> connection refused";
         assert_eq!(last_error(&lines(retried)), None);
     }
 
