@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use shoal_syntax::label::{self, DEPENDS_ON, LabelError, ONE_OFF_OF};
 
 use super::{
-    HomeView, Meta, NetworkSpec, RevisionEntryId, RevisionId, SecretOrConfigKind, SecretOrConfigSpec, ServiceId,
-    ServiceSpec, TaskId, Timestamp,
+    HomeView, LoggedError, Meta, NetworkSpec, RevisionEntryId, RevisionId, SecretOrConfigKind, SecretOrConfigSpec,
+    ServiceId, ServiceSpec, TaskId, Timestamp,
 };
 
 /// Names the stack that an object belongs to.
@@ -99,6 +99,9 @@ pub struct ReleaseFailure {
     /// The task whose log may explain the failure.
     pub task: Option<TaskId>,
     pub reason: String,
+    /// The known error in that log. A revert may remove the task. Added in format version 17.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logged_error: Option<LoggedError>,
 }
 
 /// What a revision does to one service.

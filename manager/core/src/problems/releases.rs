@@ -13,6 +13,7 @@ use super::reverts::describe_leftovers;
 use super::rollbacks::{Suspicion, revision_name, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
 use super::spec_changes::{changes, risky_changes, serves_differently};
+use crate::explain::logged_errors;
 use crate::explain::remedies::up_command;
 use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, RELEASE_MESSAGE_WAIT, ROUTE_DOWN_DELAY, SLOW_START};
 use crate::predicates::has_failed;
@@ -202,6 +203,11 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
         Some(finding) => describe_broken_site(check.tables, revision, &failure.service, finding),
         None => describe_failed_service(check.tables, revision, failure),
     };
+    if let Some(logged) = failure.logged_error.map(logged_errors::describe)
+        && !cause.contains(logged)
+    {
+        cause = format!("{cause} The log of {} reported {logged}.", failure.service);
+    }
     for leftover in describe_leftovers(check.tables, revision) {
         cause = format!("{cause} {leftover}");
     }

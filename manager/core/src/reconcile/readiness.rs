@@ -259,9 +259,8 @@ pub(crate) fn task_failure(task: &Task) -> ReleaseFailure {
         _ => "a task was stopped or its node was lost, so its result is unknown",
     };
     ReleaseFailure {
-        service: task.service_name.clone(),
         task: Some(task.id),
-        reason: reason.to_owned(),
+        ..failure(&task.service_name, reason)
     }
 }
 
@@ -270,6 +269,7 @@ pub(crate) fn failure(service: &str, reason: &str) -> ReleaseFailure {
         service: service.to_owned(),
         task: None,
         reason: reason.to_owned(),
+        logged_error: None,
     }
 }
 

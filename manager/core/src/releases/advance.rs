@@ -19,6 +19,7 @@ use super::apply::{self, Direction};
 use super::history::{abandon, end_revert, set_state};
 use super::probed_sites::{self, ProbeReports, Recovery};
 use super::{canary, newer_data, one_off, progress};
+use crate::explain::logged_errors;
 use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_STALLED_AFTER, REVERT_WAIT};
 use crate::objects::secrets::reinstate;
 use crate::random::Random;
@@ -301,7 +302,10 @@ impl ReleaseStep<'_> {
     }
 
     /// Records a failure, unless the revision has one already. This alone does not end or revert the release.
-    fn record_failure(&mut self, failure: ReleaseFailure) {
+    fn record_failure(&mut self, mut failure: ReleaseFailure) {
+        if let Some(task) = failure.task.and_then(|task| self.pending.tables().task(task)) {
+            failure.logged_error = logged_errors::of_failed(task).or_else(|| self.reports.logged_error(task));
+        }
         self.pending.change(self.revision.id, |revision| {
             revision.failure.get_or_insert(failure);
         });

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    HealthReport, NodeId, ProbeFault, ProbeFinding, ProbeVerdict, ReleaseFailure, RevisionId, RouteProbe, Service,
-    ServiceId, StackRevision, Task, TaskState, Timestamp,
+    HealthReport, LoggedError, NodeId, ProbeFault, ProbeFinding, ProbeVerdict, ReleaseFailure, RevisionId, RouteProbe,
+    Service, ServiceId, StackRevision, Task, TaskState, Timestamp,
 };
 
 use crate::limits::{RELEASE_VERDICT_WAIT, REVERT_PROBE_WAIT, UNCHECKED_START};
@@ -40,6 +40,16 @@ pub(crate) struct ProbeReports<'a> {
 }
 
 impl<'a> ProbeReports<'a> {
+    /// Returns the error that a running task keeps logging. Its node reports that only while its site fails.
+    pub(super) fn logged_error(self, task: &Task) -> Option<LoggedError> {
+        let report = self.by_node?.get(&task.node?)?;
+        report
+            .task_activity
+            .iter()
+            .find(|activity| activity.task == task.id)?
+            .logged_error
+    }
+
     fn all(self) -> impl Iterator<Item = &'a HealthReport> {
         self.by_node.into_iter().flat_map(BTreeMap::values)
     }
@@ -207,6 +217,7 @@ fn describe(tables: &Tables, service: &Service, probe: &RouteProbe, finding: &Pr
         service: service.spec.name.clone(),
         task: task.map(|task| task.id),
         reason: format!("{REASON_START}{url}{} {}", probe_path(probe), outcome(probe, finding)),
+        logged_error: None,
     }
 }
 

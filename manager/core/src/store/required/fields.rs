@@ -126,7 +126,7 @@ checked_fields! {
     StackRevision { id, meta, stack, number, origin, author, policy, state, since, failure, judged_routes }
     RevisionEntry { id, meta, revision, name, before, after, hooks, stage, fails_fast, is_kept }
     ReleasePolicy { is_atomic, monitor, timeout, keeps_secrets, keeps_failed, is_compose }
-    ReleaseFailure { service, task, reason }
+    ReleaseFailure { service, task, reason, logged_error }
     Certificate {
         id, meta, subject, issuer, issued, order, renew_at, check_at, retry_at, refusals, outages, ordered_at, error,
         self_test, challenge_record

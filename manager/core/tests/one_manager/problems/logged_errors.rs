@@ -111,3 +111,16 @@ fn the_last_error_explains_an_exit_but_not_a_kill() {
         assert_eq!([has_cause, has_fix], [is_named; 2], "{problem:?}");
     }
 }
+
+#[test]
+fn a_revert_that_removes_the_task_keeps_its_error() {
+    let mut swarm = Swarm::new();
+    swarm.release(in_stack("shop", "web", service("logs-and-exits", 1)), true);
+    swarm.wait(200);
+    assert!(swarm.host.plane.tables().service_named("shop_web").is_none());
+    let cause = &swarm.announced()[0].problem.cause;
+    assert!(
+        cause.ends_with("The log of shop_web reported too many open files."),
+        "{cause}"
+    );
+}
