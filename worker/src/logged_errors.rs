@@ -93,6 +93,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "access denied for user",
             "wrongpass ",
             "noauth authentication",
+            "authenticationerror: authentication required",
         ],
     ),
     (
@@ -141,6 +142,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "listen eacces",
         ],
     ),
+    (LoggedError::SequenceExhausted, &["reached maximum value of sequence"]),
     (LoggedError::CacheFull, &["command not allowed when used memory"]),
     (
         LoggedError::Certificate,

@@ -37,6 +37,7 @@ pub enum LoggedError {
     Privilege,
     Lock,
     QueryTimeout,
+    SequenceExhausted,
     ReadOnlyDatabase,
     CacheFull,
     DamagedData,

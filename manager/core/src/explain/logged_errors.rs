@@ -36,6 +36,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::AddressInUse => "that its port is already in use",
         LoggedError::PrivilegedPort => "that it may not listen on its port",
         LoggedError::QueryTimeout => "that the database cancels a query after its statement timeout",
+        LoggedError::SequenceExhausted => "that a sequence has reached its maximum",
         LoggedError::MissingCode => "a missing module or library",
         LoggedError::NameLookup => "a host name that does not resolve",
         LoggedError::ConnectionRefused => "that a server refuses the connection",
@@ -90,6 +91,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
             "choose a port above 1023, or set the service's sysctl net.ipv4.ip_unprivileged_port_start to 0".to_owned()
         }
         LoggedError::QueryTimeout => "make the query faster, as with an index, or raise statement_timeout".to_owned(),
+        LoggedError::SequenceExhausted => "change that sequence and its column to bigint".to_owned(),
         LoggedError::MissingCode => {
             "add what the log names to the image, and check that no mount hides it or has lost it".to_owned()
         }
