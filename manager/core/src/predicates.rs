@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Availability, Mount, MountKind, Node, NodeId, NodeState, PublishMode, ROUTE, RestartCondition, Service,
-    ServiceMode, ServiceSpec, Task, TaskReason, TaskSpec, TaskState, Timestamp, UpdateOrder, UpdateState, Version,
-    VolumeStorage,
+    Availability, LoggedError, Mount, MountKind, Node, NodeId, NodeState, PublishMode, ROUTE, RestartCondition,
+    Service, ServiceMode, ServiceSpec, Task, TaskReason, TaskSpec, TaskState, Timestamp, UpdateOrder, UpdateState,
+    Version, VolumeStorage,
 };
 use shoal_syntax::label::MAINTENANCE;
 
@@ -334,6 +334,20 @@ pub(crate) fn may_overlap(service: &Service, spec: &TaskSpec) -> bool {
 /// start-first too.
 pub(crate) fn may_start_first(service: &Service, spec: &TaskSpec) -> bool {
     may_overlap(service, spec) && (service.spec.update.order == UpdateOrder::StartFirst || !writes_bind_mount(spec))
+}
+
+/// Returns whether SIGKILL or SIGTERM has ended the task's program.
+pub(crate) fn was_killed(task: &Task) -> bool {
+    task.status.exit.is_some_and(|exit| matches!(exit.code, 137 | 143))
+}
+
+/// Returns the known error with which the task has failed. The log of a task that someone has killed explains nothing.
+pub(crate) fn last_logged_error(task: &Task) -> Option<LoggedError> {
+    if was_killed(task) && !task.status.has_failed_health_check() {
+        return None;
+    }
+    let error = task.status.exit?.logged_error?;
+    (error != LoggedError::Unknown).then_some(error)
 }
 
 /// Returns whether the task waits for another PostgreSQL server on its node to stop using their data.

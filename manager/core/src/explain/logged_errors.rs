@@ -3,24 +3,12 @@
 //! A description only says what the log reports. A visitor can often write to a log, so no remedy has a command that
 //! changes data.
 
-use shoal_proto::model::{LoggedError, ServiceSpec, Task};
+use shoal_proto::model::{LoggedError, ServiceSpec};
 
 use super::remedies::{in_compose_file, more_processes};
 
-/// The exit codes of a program that SIGKILL or SIGTERM has ended.
-pub(crate) const KILLED_CODES: [i32; 2] = [137, 143];
-
 /// The lowest limit of open files that a remedy advises. It is the kernel's default hard limit, which any node can grant.
 const OPEN_FILES_MIN: i64 = 4096;
-
-/// Returns the error with which the task has failed. The log of a task that someone has killed explains nothing.
-pub(crate) fn of_failed(task: &Task) -> Option<LoggedError> {
-    let exit = task.status.exit?;
-    if KILLED_CODES.contains(&exit.code) && !task.status.has_failed_health_check() {
-        return None;
-    }
-    exit.logged_error.filter(|error| *error != LoggedError::Unknown)
-}
 
 /// Continues "Its log reports".
 pub(crate) fn describe(error: LoggedError) -> &'static str {

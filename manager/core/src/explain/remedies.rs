@@ -8,6 +8,7 @@ use shoal_syntax::label::{CHECKOUT, COMPOSE_CONTAINER, FILL_FROM};
 use shoal_syntax::reference::is_reference;
 
 use super::logged_errors;
+use crate::predicates::last_logged_error;
 
 /// Returns the remedy for a task that ran out of memory, failed its health check or could not get its image.
 pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
@@ -17,7 +18,7 @@ pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
     }
     if task.status.has_failed_health_check() {
         let remedy = for_health_check(spec, task);
-        return Some(match logged_errors::of_failed(task) {
+        return Some(match last_logged_error(task) {
             Some(error) => format!(
                 "{remedy}; for the error in its log, {}",
                 logged_errors::remedy(spec, error)

@@ -16,7 +16,7 @@ use crate::limits::{BACKOFF_RESET_AFTER, SLOW_STOP};
 use crate::names::{node_name, task_name};
 use crate::predicates::{
     ASSUMED_LOST, exited_on_its_own, is_assumed_lost, is_current, is_disconnected, is_live, is_lost, is_stopping,
-    waits_for_other_server,
+    last_logged_error, waits_for_other_server,
 };
 use crate::reconcile::isolation::{self, ISOLATION_VERSION};
 use crate::reconcile::liveness::grace_period;
@@ -348,7 +348,7 @@ fn awaiting_restart_delay(tables: &Tables, service: &Service, task: &Task) -> Di
 
 /// Continues a remedy with the known error in the log of a failed task. It is empty if there is none.
 fn logged_remedy(service: &Service, task: &Task) -> String {
-    let Some(error) = logged_errors::of_failed(task) else {
+    let Some(error) = last_logged_error(task) else {
         return String::new();
     };
     format!(

@@ -12,7 +12,9 @@ use super::nodes::loss;
 use crate::explain::logged_errors;
 use crate::limits::{BACKOFF_RESET_AFTER, CRASH_LOOP_WINDOW, LONG_RUN};
 use crate::names::node_name;
-use crate::predicates::{has_failed, has_run_for, is_current, is_live, is_lost, is_stopping, must_evacuate};
+use crate::predicates::{
+    has_failed, has_run_for, is_current, is_live, is_lost, is_stopping, last_logged_error, must_evacuate,
+};
 use crate::reconcile::readiness::has_closed_route;
 use crate::reconcile::scheduler::NoHome;
 use crate::store::{Slot, Tables};
@@ -222,7 +224,7 @@ fn is_unready(tables: &Tables, task: &Task) -> bool {
 /// Says how a task failed, and which known error it logged.
 pub(super) fn describe_failure(tables: &Tables, task: &Task) -> String {
     let ending = describe_ending(tables, task);
-    match logged_errors::of_failed(task) {
+    match last_logged_error(task) {
         Some(error) => format!("{ending} Its log reports {}.", logged_errors::describe(error)),
         None => ending,
     }

@@ -8,13 +8,13 @@ use super::data::shares_with_other_stack;
 use super::error_remedies::remedy_in;
 use super::slots::{lacks_command, may_quote_environment, node_of, was_stopped_by_worker};
 use crate::constraint::Constraint;
-use crate::explain::logged_errors::{self, KILLED_CODES};
+use crate::explain::logged_errors;
 use crate::explain::remedies::{for_health_check, in_compose_file, send_edits};
 use crate::explain::slow_stop;
 use crate::limits::DEPENDENCIES_NAMED_MAX;
 use crate::names::node_name;
 use crate::plan::tasks::new_task;
-use crate::predicates::is_live;
+use crate::predicates::{is_live, last_logged_error, was_killed};
 use crate::reconcile::compose::HOST_WENT_DOWN;
 use crate::reconcile::scheduler::evaluate_filters;
 use crate::store::mounts::{data_paths, writes_local_data};
@@ -181,7 +181,7 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
              `shoal service update --restart-condition on-failure {name}`{keep}."
         );
     }
-    if let Some(error) = logged_errors::of_failed(task) {
+    if let Some(error) = last_logged_error(task) {
         return format!("{logs} {}", sentence(&logged_errors::remedy(spec, error)));
     }
     if !was_stopped_by_worker(task) {
@@ -271,7 +271,6 @@ pub(super) fn has_retry(fix: &str, name: &str) -> bool {
 
 /// Returns the cause and the fix if a job with data has failed differently since one of its tasks was killed.
 pub(super) fn for_interrupted_run(job: &ServiceSpec, failed: &[&Task]) -> Option<(String, String)> {
-    let was_killed = |task: &Task| task.status.exit.is_some_and(|exit| KILLED_CODES.contains(&exit.code));
     let last = failed.iter().max_by_key(|task| task.status.timestamp)?;
     if !writes_local_data(&job.task) || was_killed(last) || !failed.iter().any(|task| was_killed(task)) {
         return None;

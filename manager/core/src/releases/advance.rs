@@ -19,9 +19,9 @@ use super::apply::{self, Direction};
 use super::history::{abandon, end_revert, set_state};
 use super::probed_sites::{self, ProbeReports, Recovery};
 use super::{canary, newer_data, one_off, progress};
-use crate::explain::logged_errors;
 use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_STALLED_AFTER, REVERT_WAIT};
 use crate::objects::secrets::reinstate;
+use crate::predicates::last_logged_error;
 use crate::random::Random;
 use crate::reconcile::readiness::{Readiness, failure, last_failed_task, readiness};
 use crate::rotation::{keep_secrets, returning_secrets};
@@ -304,7 +304,7 @@ impl ReleaseStep<'_> {
     /// Records a failure, unless the revision has one already. This alone does not end or revert the release.
     fn record_failure(&mut self, mut failure: ReleaseFailure) {
         if let Some(task) = failure.task.and_then(|task| self.pending.tables().task(task)) {
-            failure.logged_error = logged_errors::of_failed(task).or_else(|| self.reports.logged_error(task));
+            failure.logged_error = last_logged_error(task).or_else(|| self.reports.logged_error(task));
         }
         self.pending.change(self.revision.id, |revision| {
             revision.failure.get_or_insert(failure);
