@@ -14,8 +14,10 @@ pub(super) const SERVER_NAMES: [&str; 2] = ["postgres", "postmaster"];
 const OFFICIAL_ENTRY_POINT: &str = "docker-entrypoint.sh";
 const SHELLS: [&str; 4] = ["sh", "bash", "ash", "dash"];
 
+/// The programs that take a user and a command.
+const USER_SWITCHES: [&str; 2] = ["gosu", "su-exec"];
 /// The programs and the shell's words that a command follows, possibly after options and assignments.
-const WRAPPERS: [&str; 19] = [
+const WRAPPERS: [&str; 21] = [
     "exec",
     "export",
     "env",
@@ -35,9 +37,11 @@ const WRAPPERS: [&str; 19] = [
     "until",
     "do",
     "{",
+    "!",
+    "time",
 ];
 /// The options of wrappers whose value may be `postgres`.
-const USER_OPTIONS: [&str; 7] = ["-u", "-g", "--user", "--group", "--groups", "--reuid", "--regid"];
+const USER_OPTIONS: [&str; 8] = ["-u", "-iu", "-g", "--user", "--group", "--groups", "--reuid", "--regid"];
 
 /// The options with which the server only prints something.
 const INFORMATIVE_OPTIONS: [&str; 6] = ["--version", "-V", "--help", "-?", "--describe-config", "-C"];
@@ -74,7 +78,8 @@ impl Command {
         let mut command = Self::default();
         command.read(&words, Program::Server);
         // An unknown entry point usually ends by running its arguments.
-        if command.program == Program::Unknown && !entry_point.is_empty() {
+        let is_known = |program: &String| is_client(file_name(program)) || USER_SWITCHES.contains(&file_name(program));
+        if command.program == Program::Unknown && entry_point.first().is_some_and(|first| !is_known(first)) {
             command.read(arguments, Program::WrappedServer);
         }
         command.words = words;
@@ -115,7 +120,7 @@ impl Command {
                 self.read(&words, Program::WrappedServer);
             }
             &[]
-        } else if ["gosu", "su-exec"].contains(&name) {
+        } else if USER_SWITCHES.contains(&name) {
             arguments.get(1..).unwrap_or_default()
         } else if WRAPPERS.contains(&name) || SHELLS.contains(&name) {
             without_options(arguments)
@@ -124,8 +129,10 @@ impl Command {
                 self.scripts.push(name.to_owned());
             }
             // Other wrappers, such as wait-for-it.sh, take their command after a double dash.
-            let dash = arguments.iter().position(|argument| argument == "--");
-            dash.map_or(&[], |index| &arguments[index + 1..])
+            match arguments.iter().position(|argument| argument == "--") {
+                Some(dash) if !is_client(name) => &arguments[dash + 1..],
+                Some(_) | None => &[],
+            }
         }
     }
 
@@ -200,6 +207,10 @@ fn without_options(mut words: &[String]) -> &[String] {
     words
 }
 
+fn is_client(name: &str) -> bool {
+    name == "psql" || name.starts_with("pg_")
+}
+
 fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
@@ -231,6 +242,9 @@ pub(super) mod tests {
             ("tini -- docker-entrypoint.sh", "-c fsync=on", WrappedServer),
             ("sh docker-entrypoint.sh", "-c fsync=on", WrappedServer),
             ("wait-for-it.sh vault:80 -- postgres", "", WrappedServer),
+            ("psql", "postgres", Unknown),
+            ("pg_dump", "-- postgres", Unknown),
+            ("gosu", "postgres psql", Unknown),
         ] {
             assert_eq!(
                 Command::of(&config(entry_point, command)).program,
@@ -245,7 +259,7 @@ pub(super) mod tests {
             "sh -c 'backup.sh & postgres'",
             "sh -c 'postgres --version; pg_isready || postgres'",
             "sh -c 'su postgres -c \"postgres -N 50\"'",
-            "sh -c 'pg_ctl -w start && psql'",
+            "sh -c 'if ! pg_ctl -w start; then exit; fi'",
             "env TZ=UTC postgres",
             "setpriv --reuid 999 --regid postgres --clear-groups postgres",
         ] {
