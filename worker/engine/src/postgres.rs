@@ -193,6 +193,6 @@ fn check_directory(user: &DataUser, sharers: &[(&Sharer, DataUser)]) -> Result<(
 fn has_long_run_without_server(sharer: &Sharer, user: &DataUser) -> bool {
     sharer.started_at().is_some_and(|started_at| {
         let age = now().since(started_at);
-        age >= POSTGRES_START_MAX && !user.had_server_start_within(age)
+        age >= POSTGRES_START_MAX && user.has_no_start_within(age)
     })
 }

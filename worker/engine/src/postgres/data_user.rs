@@ -100,13 +100,13 @@ impl DataUser {
         self.command.program != Program::Unknown
     }
 
-    /// Returns whether a server was started on the directory at most `period` ago. Blocks on the file system.
-    pub(super) fn had_server_start_within(&self, period: Duration) -> bool {
+    /// Returns whether the last start of a server on the directory is known, and more than `period` ago. Blocks on the file system.
+    pub(super) fn has_no_start_within(&self, period: Duration) -> bool {
         let subdirectory = self.directory.join(USUAL_SUBDIRECTORY);
         [&self.directory, &subdirectory]
             .into_iter()
             .filter_map(|directory| fs::metadata(directory.join(OPTIONS_FILE)).ok()?.modified().ok())
-            .any(|at| at.elapsed().unwrap_or_default() <= period)
+            .any(|at| at.elapsed().unwrap_or_default() > period)
     }
 
     /// Blocks on the file system.
@@ -186,12 +186,12 @@ mod tests {
     fn the_options_file_dates_the_last_start_of_a_server() {
         let root = tempfile::tempdir().unwrap();
         let app = user("", "/app", bind(root.path(), DATA));
-        assert!(!app.had_server_start_within(Duration::MAX));
+        assert!(!app.has_no_start_within(Duration::ZERO));
         let file = fs::File::create(root.path().join(OPTIONS_FILE)).unwrap();
         file.set_modified(std::time::SystemTime::now() - Duration::from_hours(2))
             .unwrap();
-        assert!(!app.had_server_start_within(Duration::from_hours(1)));
-        assert!(app.had_server_start_within(Duration::from_hours(3)));
+        assert!(app.has_no_start_within(Duration::from_hours(1)));
+        assert!(!app.has_no_start_within(Duration::from_hours(3)));
     }
 
     #[test]
