@@ -143,6 +143,27 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (LoggedError::SequenceExhausted, &["reached maximum value of sequence"]),
+    (
+        LoggedError::DuplicateKey,
+        &["duplicate key value violates", "duplicate entry '"],
+    ),
+    (
+        LoggedError::AccessRule,
+        &[
+            "no pg_hba.conf entry",
+            "pg_hba.conf rejects",
+            "is not permitted to log in",
+            "is not allowed to connect to this",
+        ],
+    ),
+    (
+        LoggedError::Configuration,
+        &[
+            "configuration file *contains errors",
+            "fatal config file error",
+            "[emerg] * directive ",
+        ],
+    ),
     (LoggedError::CacheFull, &["command not allowed when used memory"]),
     (
         LoggedError::Certificate,

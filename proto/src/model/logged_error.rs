@@ -21,12 +21,14 @@ pub enum LoggedError {
     AddressInUse,
     PrivilegedPort,
     MissingCode,
+    Configuration,
 
     // Its connections to servers
     NameLookup,
     ConnectionRefused,
     Certificate,
     Login,
+    AccessRule,
     ConnectionLimit,
     PoolExhausted,
     ClosedConnection,
@@ -38,6 +40,7 @@ pub enum LoggedError {
     Lock,
     QueryTimeout,
     SequenceExhausted,
+    DuplicateKey,
     ReadOnlyDatabase,
     CacheFull,
     DamagedData,

@@ -26,9 +26,11 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::QueryTimeout => "that the database cancels a query after its statement timeout",
         LoggedError::SequenceExhausted => "that a sequence has reached its maximum",
         LoggedError::MissingCode => "a missing module or library",
+        LoggedError::Configuration => "an error in a configuration file",
         LoggedError::NameLookup => "a host name that does not resolve",
         LoggedError::ConnectionRefused => "that a server refuses the connection",
         LoggedError::Certificate => "that a server's certificate has expired or is not trusted",
+        LoggedError::AccessRule => "that the database's access rules refuse the login",
         LoggedError::Login => "that the database rejects the user name or the password",
         LoggedError::ConnectionLimit => "that the database has reached its limit of connections",
         LoggedError::PoolExhausted => "that its connection pool is exhausted",
@@ -36,6 +38,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::MissingDatabase => "that the database does not exist",
         LoggedError::Schema => "that a table or a column does not exist",
         LoggedError::Privilege => "that the database user lacks a privilege",
+        LoggedError::DuplicateKey => "that the database refuses a duplicate key",
         LoggedError::Lock => "that another session holds a lock in the database",
         LoggedError::ReadOnlyDatabase => "a write to a read-only database",
         LoggedError::CacheFull => "that Redis has reached its maxmemory",
@@ -83,6 +86,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
         LoggedError::MissingCode => {
             "add what the log names to the image, and check that no mount hides it or has lost it".to_owned()
         }
+        LoggedError::Configuration => "correct the setting that the log names".to_owned(),
         LoggedError::NameLookup => "check the name that the log shows: a service's name needs a running task on a \
                                     shared network, and an outside name needs the node's name servers"
             .to_owned(),
@@ -96,6 +100,9 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
         LoggedError::Login => "make the service's password match the database's; a database keeps its first \
                                password until ALTER USER changes it, whatever its variables say"
             .to_owned(),
+        LoggedError::AccessRule => {
+            "let the user log in, and admit the whole subnet of the service's network, as in pg_hba.conf".to_owned()
+        }
         LoggedError::ConnectionLimit => format!(
             "restart the client that holds the connections, as with {restart}; then give the clients smaller pools, \
              or raise the database's limit"
@@ -111,6 +118,9 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
                                 database; if a table was dropped, restore a backup"
             .to_owned(),
         LoggedError::Privilege => "grant the privilege that the log names, as the database's administrator".to_owned(),
+        LoggedError::DuplicateKey => {
+            "if rows were imported with their IDs, move the table's sequence past them, as with setval".to_owned()
+        }
         LoggedError::Lock => "end the session, job or program that holds the lock".to_owned(),
         LoggedError::ReadOnlyDatabase => "point it at the primary server, or turn off that server's read-only \
                                           setting, such as default_transaction_read_only"
@@ -118,7 +128,11 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
         LoggedError::CacheFull => {
             "raise maxmemory, or if Redis holds only a cache, set maxmemory-policy to allkeys-lru".to_owned()
         }
-        LoggedError::DamagedData => "check the database's disk, and restore a backup from before the damage".to_owned(),
+        LoggedError::DamagedData => {
+            "check the database's disk; if the log names a repair tool, try it on a copy of the \
+                                     files, and otherwise restore a backup"
+                .to_owned()
+        }
         LoggedError::IncompatibleData => {
             "return to the image that wrote the data, and then upgrade as the database's manual says".to_owned()
         }

@@ -74,20 +74,19 @@ fn logged_by<'a>(check: &Check<'a>, service: &'a Service) -> Option<Logged<'a>> 
 
 /// Returns whether a server logs this error about the requests of a client.
 fn is_about_client(error: LoggedError) -> bool {
-    use LoggedError::{
-        ConnectionLimit, Lock, Login, MissingDatabase, Privilege, QueryTimeout, ReadOnlyDatabase, Schema,
-    };
-    [
-        Login,
-        ConnectionLimit,
-        MissingDatabase,
-        Schema,
-        Privilege,
-        Lock,
-        QueryTimeout,
-        ReadOnlyDatabase,
-    ]
-    .contains(&error)
+    matches!(
+        error,
+        LoggedError::Login
+            | LoggedError::AccessRule
+            | LoggedError::ConnectionLimit
+            | LoggedError::MissingDatabase
+            | LoggedError::Schema
+            | LoggedError::Privilege
+            | LoggedError::DuplicateKey
+            | LoggedError::Lock
+            | LoggedError::QueryTimeout
+            | LoggedError::ReadOnlyDatabase
+    )
 }
 
 /// Gives the command that is right only for the service at which the error arises.
