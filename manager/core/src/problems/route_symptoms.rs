@@ -108,8 +108,10 @@ pub(super) fn mounted_files(tables: &Tables, service: &Service, status: u16) -> 
         Some(node) if nodes.len() == 1 => node_name(tables, *node),
         Some(_) | None => "each of its nodes".to_owned(),
     };
-    let mut cause = format!("Its files may be missing from {paths}, which it mounts from the host.");
-    let mut fix = format!("On {place}, check that they are there, and put them back if not.");
+    let mut cause = format!(
+        "Its files may be missing from {paths}, which it mounts from the host. Or the task may still have a directory that was replaced."
+    );
+    let mut fix = format!("On {place}, check that they are there, and put them back if not. Then restart the site.");
     if status == FORBIDDEN {
         cause += " Or its user lacks the permission to read them.";
         fix += " Also check the owners and modes of the files and of their directories.";
