@@ -44,18 +44,18 @@ pub(super) fn logged_cause(check: &Check<'_>, site: &Service, servers: &[&Servic
         sentence(&remedy),
         logs_command(&link.service.spec.name)
     );
-    let may_lack_data = [
-        LoggedError::Schema,
-        LoggedError::MissingDatabase,
-        LoggedError::DamagedData,
-    ]
-    .contains(&error);
-    let mut restores = servers
-        .iter()
-        .chain([&site])
-        .filter_map(|owner| for_damaged_files(check.tables, &owner.spec.name, 1));
-    if may_lack_data && let Some(restore) = restores.next() {
-        fix = format!("{fix} {}", sentence(&restore));
+    if may_lack_data(error) {
+        // If a server logs the error, another server's backup is of no use.
+        let owners = match of_server {
+            Some(logged) => vec![logged.link.service],
+            None => [servers, &[site]].concat(),
+        };
+        let mut restores = owners
+            .iter()
+            .filter_map(|owner| for_damaged_files(check.tables, &owner.spec.name, 1));
+        if let Some(restore) = restores.next() {
+            fix = format!("{fix} {}", sentence(&restore));
+        }
     }
     let restart = restart_command(&site.spec.name);
     if !fix.contains(&restart) {
@@ -70,6 +70,13 @@ fn logged_by<'a>(check: &Check<'a>, service: &'a Service) -> Option<Logged<'a>> 
         let error = link.activity.logged_error?;
         (error != LoggedError::Unknown).then_some(Logged { link, error })
     })
+}
+
+fn may_lack_data(error: LoggedError) -> bool {
+    matches!(
+        error,
+        LoggedError::Schema | LoggedError::MissingDatabase | LoggedError::DamagedData
+    )
 }
 
 /// Returns whether a server logs this error about the requests of a client.
