@@ -242,9 +242,11 @@ fn one_copy_survives_crashes_and_a_partition() {
     let client = begin_move(&swarm, target, &shared);
     fs::rename(&script, &hidden).expect("failed to hide the script");
     go();
-    wait_until_eq("the target's containers", TIMEOUT, &"app", || {
-        docker(&swarm.hosts[target], "ps -a --format {{.Names}}")
+    let has_arrived = || docker(&swarm.hosts[target], "ps -a --format {{.Names}}") == "app";
+    wait_until_eq("the container is on the target", TIMEOUT, &true, || {
+        has_arrived() || client.is_finished()
     });
+    assert!(has_arrived(), "{:?}", client.join());
     swarm.hosts[source].kill();
     swarm.hosts[source].start_daemon();
     check_fence(&swarm.hosts[source]);
