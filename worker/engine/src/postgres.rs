@@ -103,7 +103,8 @@ fn known_user(record: &ContainerRecord) -> Option<DataUser> {
 
 /// Returns whether the container may use a directory that it shares with `other`, although its settings do not name
 /// that one. A named directory without a database may be a link, or be overridden by a script or a configuration file.
-/// It may also be a new server's, so it is doubted only beside a container like itself. Blocks on the file system.
+/// It may also belong to a new server, so this is assumed only if the two are replicas or have the same command. Blocks
+/// on the file system.
 fn may_use_unnamed_directory(record: &ContainerRecord, other: &ContainerRecord) -> bool {
     if !scripted::share_mount(record, other) || known_user(record).is_some_and(|user| user.has_database()) {
         return false;

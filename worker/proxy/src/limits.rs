@@ -211,7 +211,7 @@ pub(crate) const ROUTE_PROBE_FINDINGS_MAX: usize = 1000;
 pub(crate) const SERVED_PAGES_MAX: u64 = 128;
 /// How long after its last request a page cannot be displaced by another.
 pub(crate) const PAGE_KEPT_FOR: Duration = Duration::from_mins(10);
-/// A 404 counts only if nobody has got the page for this long. A private page gives 404 to some visitors.
+/// A 404 counts only if the page has not been served for this long. A private page gives 404 to some visitors.
 pub(crate) const PAGE_LOST_AFTER: Duration = Duration::from_secs(20);
 /// The same for a page that has seemed lost before. It exceeds the window of the nodes' reports.
 pub(crate) const PAGE_EXCUSED_FOR: Duration = Duration::from_mins(5);

@@ -1,4 +1,4 @@
-//! Remembers some of the pages that a host name has served, so that a 404 for one of them can be told from those that
+//! Remembers some of the pages that a host name has served, to distinguish a 404 for one of them from those that
 //! scanners cause. It keeps only hashes.
 
 use std::collections::BTreeMap;

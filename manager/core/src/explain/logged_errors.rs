@@ -84,7 +84,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
         LoggedError::QueryTimeout => "make the query faster, as with an index, or raise statement_timeout".to_owned(),
         LoggedError::SequenceExhausted => "change that sequence and its column to bigint".to_owned(),
         LoggedError::MissingCode => {
-            "add what the log names to the image, and check that no mount hides it or has lost it".to_owned()
+            "add the missing module or library to the image, or check the mount that should have it".to_owned()
         }
         LoggedError::Configuration => "correct the setting that the log names".to_owned(),
         LoggedError::NameLookup => "check the name that the log shows: a service's name needs a running task on a \
