@@ -189,7 +189,7 @@ fn find_keeper(socket: &Path) -> Option<Process> {
 }
 
 /// Kills the processes that remain in the cgroups, and removes the cgroups.
-fn remove_cgroups(mut cgroups: Vec<CgroupLocation>) -> Result<(), KeepError> {
+pub(super) fn remove_cgroups(mut cgroups: Vec<CgroupLocation>) -> Result<(), KeepError> {
     let mut last_error = None;
     wait_until(Instant::now() + CGROUP_REMOVAL_MAX, || {
         last_error = None;

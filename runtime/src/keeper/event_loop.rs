@@ -16,6 +16,7 @@ use std::os::unix::net::UnixListener;
 use crate::keeper::attach::Attachments;
 use crate::keeper::background::BackgroundChildren;
 use crate::keeper::base::Base;
+use crate::keeper::cleanup::remove_cgroups;
 use crate::keeper::clients::Clients;
 use crate::keeper::container::Container;
 use crate::keeper::exec::Execs;
@@ -112,6 +113,10 @@ impl Keeper {
         }
         self.background.wait_for_all();
         self.launcher.pool().discard_all(&mut self.base.poller);
+        // A child of the keeper's previous program may have created its cgroup after the pool listed the stale ones.
+        if let Err(error) = remove_cgroups(self.base.host.prefork_cgroups()) {
+            eprintln!("failed to remove the cgroups of pre-forked children: {error}");
+        }
         self.base.host.remove_own_cgroup();
         Ok(())
     }
