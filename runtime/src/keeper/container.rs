@@ -172,9 +172,16 @@ impl Container {
         }
     }
 
-    /// Duplicates the pidfd of a running container, for a process that joins its namespaces.
-    pub(super) fn pidfd_to_join(&self) -> Result<OwnedFd, Failure> {
-        let process = self.running_process().ok_or_else(|| self.wrong_status("joined"))?;
+    /// Duplicates the container's pidfd, for a process that joins the namespace with this `CLONE_NEW*` flag. The
+    /// container must be running, except that its IPC namespace can be joined as soon as it is created.
+    pub(super) fn pidfd_to_join(&self, namespace: i32) -> Result<OwnedFd, Failure> {
+        let awaits_command = matches!(self.phase, Phase::Created | Phase::Starting { .. });
+        let process = if namespace == libc::CLONE_NEWIPC && awaits_command {
+            self.process.as_ref()
+        } else {
+            self.running_process()
+        };
+        let process = process.ok_or_else(|| self.wrong_status("joined"))?;
         process
             .descriptor
             .try_clone()

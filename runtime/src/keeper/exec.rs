@@ -93,7 +93,7 @@ impl Execs {
     ) -> Result<(), Failure> {
         let id = &container.record.id;
         self.check_room(container)?;
-        let container_pidfd = container.pidfd_to_join()?;
+        let container_pidfd = container.pidfd_to_join(libc::CLONE_NEWPID)?;
         if container.is_paused(base) {
             return Err(Failure::Paused { id: id.clone() });
         }

@@ -71,8 +71,8 @@ impl Launcher {
     ) -> Result<(Record, Launch), Failure> {
         let plan = self.plan(base, spec)?;
         let mut joined = Vec::new();
-        for (_, source) in &plan.namespaces.joins {
-            if let Some(pidfd) = pidfd_of(containers, source)? {
+        for (namespace, source) in &plan.namespaces.joins {
+            if let Some(pidfd) = pidfd_of(containers, *namespace, source)? {
                 joined.push(pidfd);
             }
         }
@@ -132,7 +132,7 @@ impl Launcher {
             return Ok((child, CgroupEntry::Rename(location)));
         }
         let pid_namespace = match plan.namespaces.clone_in() {
-            Some(source) => pidfd_of(containers, source)?,
+            Some(source) => pidfd_of(containers, libc::CLONE_NEWPID, source)?,
             None => None,
         };
         let options = SpawnOptions {
@@ -251,11 +251,11 @@ impl Pipes {
 }
 
 /// Returns a pidfd of the container whose namespace is joined, or `None` if the source is not a container.
-fn pidfd_of(containers: &ContainerTable, source: &JoinSource) -> Result<Option<OwnedFd>, Failure> {
+fn pidfd_of(containers: &ContainerTable, namespace: i32, source: &JoinSource) -> Result<Option<OwnedFd>, Failure> {
     let JoinSource::Container(id) = source else {
         return Ok(None);
     };
-    containers.find(id)?.pidfd_to_join().map(Some)
+    containers.find(id)?.pidfd_to_join(namespace).map(Some)
 }
 
 /// Creates the container's v2 cgroup, and clones a child directly into it.

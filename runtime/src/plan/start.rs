@@ -78,8 +78,8 @@ impl StartPlan {
         let namespaces = NamespacePlan::of(&spec.namespaces)?;
         let mut sysctls = Vec::new();
         for (name, value) in &spec.sysctls {
-            // Of the joined namespaces, only a network namespace may be configured.
-            let configurable = namespaces.new | (namespaces.entered() & libc::CLONE_NEWNET);
+            // Of the joined namespaces, only network and IPC namespaces may be configured.
+            let configurable = namespaces.new | (namespaces.entered() & (libc::CLONE_NEWNET | libc::CLONE_NEWIPC));
             let (path, _) = check_sysctl(name, value, configurable)?;
             sysctls.push((path, value.clone()));
         }

@@ -32,7 +32,7 @@ pub(super) fn check_sysctl(name: &str, value: &str, namespaces: i32) -> Result<(
     } else if path.starts_with("net/") {
         (libc::CLONE_NEWNET, "the container shares the host's network")
     } else if IPC_SYSCTLS.contains(&path.as_str()) || path.starts_with("fs/mqueue/") {
-        (libc::CLONE_NEWIPC, "the container does not have its own IPC namespace")
+        (libc::CLONE_NEWIPC, "the container shares the host's IPC namespace")
     } else {
         return reject("this sysctl is not namespaced; set it on the host");
     };

@@ -148,7 +148,7 @@ pub enum Namespace {
     New,
     /// Shared with the host.
     Host,
-    /// That of another container, which must be running.
+    /// That of another container, which must be running. For IPC, it may also be waiting for its start.
     Container(ContainerId),
 }
 

@@ -57,6 +57,20 @@ fn a_container_joins_the_namespaces_and_shared_memory_of_another() {
 }
 
 #[test]
+fn an_ipc_namespace_can_be_joined_and_configured_before_its_owner_starts() {
+    for fixture in [Fixture::new(), Fixture::on_v2()] {
+        let owner = fixture.shell("owner", "cat /proc/sys/kernel/shmmni; exec sleep 1000");
+        fixture.keeper.create(&owner).unwrap();
+        let mut guest = fixture.shell("guest", "true");
+        guest.namespaces.ipc = Namespace::Container(owner.id.clone());
+        guest.sysctls.insert("kernel.shmmni".to_owned(), "1234".to_owned());
+        assert_eq!(fixture.output(&guest), (0, String::new()));
+        fixture.keeper.start(&owner.id).unwrap();
+        fixture.wait_logged(&owner.id, "1234");
+    }
+}
+
+#[test]
 fn a_paused_guest_does_not_keep_the_owner_of_its_pid_namespace_from_exiting() {
     let fixture = Fixture::new();
     let owner = fixture.shell("owner", "trap 'exit 3' TERM; echo up; sleep 1000 & wait");
