@@ -68,6 +68,16 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (
+        LoggedError::DataInUse,
+        &[
+            "pre-existing shared memory block",
+            "is another postmaster (pid *running in data directory",
+            "unable to lock ./ibdata1",
+            "can't lock aria control file",
+            "another mongod instance is already running",
+        ],
+    ),
+    (
         LoggedError::Privilege,
         &["permission denied for ", "command denied to user"],
     ),

@@ -45,6 +45,7 @@ pub enum LoggedError {
     CacheFull,
     DamagedData,
     IncompatibleData,
+    DataInUse,
 
     #[serde(other)]
     Unknown,

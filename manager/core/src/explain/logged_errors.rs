@@ -3,7 +3,7 @@
 //! A description only says what the log reports. A visitor can often write to a log, so no remedy has a command that
 //! changes data.
 
-use shoal_proto::model::{LoggedError, ServiceSpec};
+use shoal_proto::model::{LoggedError, ServiceSpec, UpdateOrder};
 
 use super::remedies::{in_compose_file, more_processes};
 
@@ -44,6 +44,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::CacheFull => "that Redis has reached its maxmemory",
         LoggedError::DamagedData => "that files of the database are damaged or missing",
         LoggedError::IncompatibleData => "that the data is from another version of the database",
+        LoggedError::DataInUse => "that another database server uses the same data",
         LoggedError::Unknown => "an error",
     }
 }
@@ -136,6 +137,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
         LoggedError::IncompatibleData => {
             "return to the image that wrote the data, and then upgrade as the database's manual says".to_owned()
         }
+        LoggedError::DataInUse => for_data_in_use(spec),
         LoggedError::Unknown => format!("read `shoal service logs {name}`"),
     }
 }
@@ -158,6 +160,23 @@ fn more_open_files(spec: &ServiceSpec, restart: &str) -> String {
         spec.name,
         in_compose_file(spec, "ulimits.nofile", &raised)
     )
+}
+
+fn for_data_in_use(spec: &ServiceSpec) -> String {
+    let name = &spec.name;
+    let other_server = "give this service its own volume, or stop the other container that mounts it";
+    if spec.mode.replicas().is_some_and(|replicas| replicas > 1) {
+        let in_file = in_compose_file(spec, "deploy.replicas", "1");
+        format!("keep one replica with `shoal service update --replicas 1 {name}`{in_file}")
+    } else if spec.update.order == UpdateOrder::StartFirst {
+        let in_file = in_compose_file(spec, "deploy.update_config.order", "stop-first");
+        format!(
+            "if that is the task that it replaces, run `shoal service update --update-order stop-first \
+             {name}`{in_file}; otherwise {other_server}"
+        )
+    } else {
+        other_server.to_owned()
+    }
 }
 
 fn for_read_only_files(spec: &ServiceSpec) -> &'static str {
