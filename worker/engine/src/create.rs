@@ -36,6 +36,7 @@ use crate::memory_files::mount_files;
 use crate::networking::{Link, Networking, endpoints, write_etc_files};
 use crate::plan::{ContainerPlan, HostResources};
 use crate::planner::Planner;
+use crate::postgres::SharedIpc;
 use crate::recent_starts::RecentStarts;
 use crate::record::ContainerDir;
 use crate::rootfs::RootFilesystems;
@@ -76,6 +77,7 @@ pub(crate) struct Creator {
     health: Arc<HealthChecks>,
     shippers: Arc<Shippers>,
     recent_starts: RecentStarts,
+    postgres_ipc: SharedIpc,
 }
 
 impl Creator {
@@ -99,6 +101,7 @@ impl Creator {
             health: subsystems.health.clone(),
             shippers: subsystems.shippers.clone(),
             recent_starts: RecentStarts::default(),
+            postgres_ipc: SharedIpc::new(base),
         }
     }
 
@@ -343,10 +346,15 @@ impl Creator {
         if stored.spec.owner.is_some() || stored.should_run {
             self.recent_starts.begin(&self.containers, id);
         }
-        let pid = self.keeper.create(&planned.spec)?.pid;
-        let pid = i32::try_from(pid).unwrap_or_default();
+        let turn = self.postgres_ipc.take_turn(&planned);
+        let created = match &turn {
+            Some(turn) => turn.create(&self.keeper, &planned)?,
+            None => self.keeper.create(&planned.spec)?,
+        };
+        let pid = i32::try_from(created.pid).unwrap_or_default();
         self.containers
             .insert(planned.record.clone(), RunState::Created { pid }, None);
+        drop(turn);
         self.mounts.publish_volume_mounts(&planned.record);
         self.sockets.hold_new_sockets(&planned.record);
         self.networking.update_links_to(&planned.record);

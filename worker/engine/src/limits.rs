@@ -167,11 +167,5 @@ pub(crate) const DISK_POLL_MAX: Duration = Duration::from_millis(500);
 pub(crate) const DISK_BYTES_PER_MILLISECOND: u64 = 4 << 20;
 pub(crate) const DISK_INODES_PER_MILLISECOND: u64 = 200;
 
-/// The levels of a shared mount that are searched for PostgreSQL's data. A mount of /var has Debian's in
-/// `lib/postgresql/VERSION/main`.
-pub(crate) const POSTGRES_SEARCH_DEPTH: usize = 4;
-/// The entries that this search reads. A database's volume has few, and one with uploads may have millions.
-pub(crate) const POSTGRES_SEARCH_ENTRIES: usize = 100;
-/// A container that has run for this long without a server is not about to start one. It allows for a script that first
-/// changes the owner of many files.
-pub(crate) const POSTGRES_START_MAX: Duration = Duration::from_mins(10);
+/// The entries that are read in each directory in which PostgreSQL may be installed. `/usr/libexec` has the most.
+pub(crate) const POSTGRES_SEARCH_ENTRIES: usize = 200;

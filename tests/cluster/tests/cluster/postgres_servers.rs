@@ -1,9 +1,9 @@
-//! A second PostgreSQL server never starts on data that another uses, whichever command asks for it.
+//! A second PostgreSQL server never runs on data that another uses, whichever command asks for it.
 
 #![expect(clippy::expect_used, reason = "a test panics on failure")]
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::time::Duration;
 
@@ -77,157 +77,89 @@ fn only_one_server_uses_the_data() {
 }
 
 #[test]
-fn a_one_off_task_does_not_repeat_a_start_script() {
+fn a_server_that_a_script_starts_finds_the_first_one() {
     let swarm = Swarm::new(Client::Shoal, 1, 0);
     let registry = swarm.start_registry();
     let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
     let Databases { swarm, container, .. } = &databases;
-    let script = "exec /shared/docker-entrypoint.sh postgres";
-    fs::write(swarm.directory().join("shared/start"), script).expect("failed to write the script");
-    swarm.cli_ok(&format!("service create -d --name db {container} sh /shared/start"));
-    databases.query("db", "select");
-
-    for command in [
-        "service run db".to_owned(),
-        "service run db /bin/sh /shared/start".to_owned(),
-        format!("run --rm {container} postgres"),
-    ] {
-        let error = swarm.cli(0, &command.split(' ').collect::<Vec<_>>()).expect_failure();
-        assert!(error.contains("already runs PostgreSQL"), "{error}");
-    }
-    swarm.cli_ok("service run db test -e /data/db/postmaster.pid");
-    assert_eq!(databases.starts_on(0), 1);
-
-    // Two copies of a tool may run beside the server. Without the server, they look like slow start scripts.
-    let run_tool = format!("run -d {container} sleep 600");
-    swarm.cli_ok(&run_tool);
-    swarm.cli_ok(&run_tool);
-    swarm.cli_ok("service rm db");
-    wait_until_eq("the server has stopped", TIMEOUT, &String::new(), || {
-        swarm.cli_ok("ps -q --filter label=com.docker.swarm.service.name=db")
-    });
-    let error = swarm.cli(0, &run_tool.split(' ').collect::<Vec<_>>()).expect_failure();
-    assert!(error.contains("may be about to start PostgreSQL"), "{error}");
-}
-
-#[test]
-fn a_directory_that_only_a_script_knows_has_one_server() {
-    let swarm = Swarm::new(Client::Shoal, 1, 0);
-    let registry = swarm.start_registry();
-    let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
-    let swarm = &databases.swarm;
-    let container = databases.container.replace("-e PGDATA=/data/db ", "");
-    let script = "export PGDATA=/data/$NAME; exec /shared/docker-entrypoint.sh postgres";
-    fs::write(swarm.directory().join("shared/start"), script).expect("failed to write the script");
+    swarm.cli_ok("swarm update --alert-delay 1s");
+    databases.write_script("export PGDATA=/data/$NAME; exec /shared/docker-entrypoint.sh postgres");
     let create = |name: &str, directory: &str| {
         swarm.cli_ok(&format!(
-            "service create -d --name {name} -e NAME={directory} {container} sh /shared/start"
+            "service create -d --name {name} -e NAME={directory} --update-order start-first --update-monitor 100ms \
+             {container} sh /shared/start"
         ));
     };
     create("db", "orders");
-    databases.query("db", "select");
+    databases.query("db", "create table numbers as select 1 as n");
 
-    create("staging", "orders");
-    databases.wait_for_text("explain staging", "because container db.");
-    databases.wait_for_text("explain staging", "\"/data/orders\", unless PGDATA");
-    assert_eq!(databases.starts_on(0), 1);
-    swarm.cli_ok("service rm staging");
+    // Another volume and a link lead to the same directory.
+    let link = swarm.directory().join("link");
+    symlink(swarm.hosts[0].data_root().join("volumes/rows/_data"), &link).expect("failed to create the link");
+    let device = link.display();
+    swarm.cli_ok(&format!(
+        "volume create -o type=none -o o=bind -o device={device} alias"
+    ));
+    let through_alias = container.replace("src=rows", "src=alias");
+    for command in [
+        "service run db".to_owned(),
+        format!("run --rm -e NAME=orders --sysctl kernel.shmmni=1024 {container} sh /shared/start"),
+        format!("run --rm -e NAME=orders {through_alias} sh /shared/start"),
+    ] {
+        let output = swarm.cli(0, &command.split(' ').collect::<Vec<_>>());
+        let text = output.out + &output.err;
+        assert_ne!(output.code, 0, "{command}: {text}");
+        assert!(text.contains("pre-existing shared memory block"), "{command}: {text}");
+    }
+
+    // The new task waits instead of failing.
+    swarm.cli_ok("service update --force db");
+    databases.wait_for_text("service inspect db", "two PostgreSQL servers cannot use the same data");
+    databases.query("db", "insert into numbers values (2)");
 
     // Both replicas start at once, while no server runs.
     swarm.cli_ok("service scale db=0");
     swarm.cli_ok("service scale --detach db=2");
-    databases.wait_for_text("explain db", "because container db.");
-    databases.query("db", "select");
-    assert_eq!(databases.starts_on(0), 2);
+    databases.wait_for_text("status", "another database server uses the same data");
+    let fix = "shoal service update --replicas 1 db";
+    databases.wait_for_text("status", fix);
+    swarm.cli_ok(fix.trim_start_matches("shoal "));
+    assert_eq!(databases.query("db", "select sum(n) from numbers"), "3");
 
     create("other", "invoices");
     databases.query("other", "select");
-
-    // A mount of the directory itself reaches the same data.
-    let subpath = databases
-        .container
-        .replace("dst=/data ", "dst=/data/db,volume-subpath=orders ");
-    let run = format!("run --rm {subpath} postgres");
-    let error = swarm.cli(0, &run.split(' ').collect::<Vec<_>>()).expect_failure();
-    assert!(error.contains("already runs PostgreSQL"), "{error}");
 }
 
 #[test]
-fn a_replica_waits_although_its_settings_name_a_directory_that_it_does_not_use() {
+fn only_containers_that_could_serve_the_same_data_share_an_ipc_namespace() {
     let swarm = Swarm::new(Client::Shoal, 1, 0);
     let registry = swarm.start_registry();
-    let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
-    let swarm = &databases.swarm;
-    let script = "export PGDATA=/data/main; exec /shared/docker-entrypoint.sh postgres";
-    fs::write(swarm.directory().join("shared/start"), script).expect("failed to write the script");
-    let settings = [
-        "-e PGDATA=/elsewhere",
-        "-e PGDATA=/data/unused",
-        "--mount src=unused,dst=/var/lib/postgresql",
-    ];
-    for (earlier_starts, setting) in settings.into_iter().enumerate() {
-        let container = databases.container.replace("-e PGDATA=/data/db", setting);
-        let name = format!("db{earlier_starts}");
-        swarm.cli_ok(&format!("service create -d --name {name} {container} sh /shared/start"));
-        databases.query(&name, "select");
-        swarm.cli_ok(&format!("service scale --detach {name}=2"));
-        databases.wait_for_text(&format!("explain {name}"), "already runs PostgreSQL");
-        assert_eq!(databases.starts_on(0), earlier_starts + 1, "{setting}");
-        swarm.cli_ok(&format!("service rm {name}"));
-        wait_until_eq("the server has stopped", TIMEOUT, &String::new(), || {
-            swarm.cli_ok("ps -q")
-        });
-    }
-}
+    let image = registry.push_shell("shell", "1");
+    let databases = Databases::new(swarm, &image);
+    let Databases { swarm, container, .. } = &databases;
+    let start = |name: &str, flags: &str| {
+        swarm.cli_ok(&format!("run -d --name {name} {flags} sleep 600"));
+        swarm.cli_ok(&format!("exec {name} readlink /proc/self/ns/ipc"))
+    };
+    let host = start("host", &format!("--ipc host {container}"));
+    let first = start("first", container);
+    assert_ne!(first, host);
+    assert_eq!(start("second", &format!("--shm-size 5m {container}")), first);
+    assert_ne!(start("unrelated", &container.replace("src=rows", "src=other")), first);
+    assert_ne!(
+        start("reader", &container.replace("src=rows", "readonly,src=rows")),
+        first
+    );
+    assert_ne!(start("no-server", &format!("-v rows:/data {image}")), first);
 
-#[test]
-fn a_server_counts_before_it_has_entered_its_directory() {
-    let swarm = Swarm::new(Client::Shoal, 1, 0);
-    let registry = swarm.start_registry();
-    let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
-    let swarm = &databases.swarm;
-    let container = databases.container.replace("-e PGDATA=/data/db ", "");
-    let shared = swarm.directory().join("shared");
-    let script = "export PGDATA=/data/main; exec /shared/docker-entrypoint.sh postgres";
-    fs::write(shared.join("start"), script).expect("failed to write the script");
-    swarm.cli_ok(&format!("service create -d --name db {container} sh /shared/start"));
-    databases.query("db", "select");
-    swarm.cli_ok("service scale db=0");
+    swarm.cli_ok("exec first touch /dev/shm/file");
+    assert_eq!(swarm.cli_ok("exec second ls /dev/shm"), "");
+    let mount = swarm.cli_ok("exec second grep /dev/shm /proc/mounts");
+    assert!(mount.contains("size=5120k"), "{mount}");
 
-    // A process has the name of its script. This one stays in the container's working directory.
-    let slow_server = shared.join("postgres");
-    fs::write(&slow_server, "#!/bin/sh\necho starting; while sleep 1; do :; done").expect("failed to write the script");
-    fs::set_permissions(&slow_server, Permissions::from_mode(0o755)).expect("failed to set the mode");
-    fs::write(shared.join("slow"), "exec /shared/postgres").expect("failed to write the script");
-    swarm.cli_ok(&format!("run -d --name first {container} sh /shared/slow"));
-    databases.wait_for_text("logs first", "starting");
-
-    let second = format!("run -d {container} sh /shared/slow");
-    let error = swarm.cli(0, &second.split(' ').collect::<Vec<_>>()).expect_failure();
-    assert!(error.contains("container first already runs PostgreSQL"), "{error}");
-}
-
-#[test]
-fn the_name_of_a_directory_in_other_settings_admits_no_second_server() {
-    let swarm = Swarm::new(Client::Shoal, 1, 0);
-    let registry = swarm.start_registry();
-    let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
-    let swarm = &databases.swarm;
-    let container = databases.container.replace("-e PGDATA=/data/db ", "");
-    let script = "export PGDATA=/data/main; exec /shared/docker-entrypoint.sh postgres";
-    fs::write(swarm.directory().join("shared/start"), script).expect("failed to write the script");
-    swarm.cli_ok(&format!(
-        "service create -d --name production -e BRANCH=main {container} sh /shared/start"
-    ));
-    databases.query("production", "select");
-    swarm.cli_ok(&format!("run -d -e SOURCE=/data/main {container} sleep 600"));
-
-    for flags in ["-e SOURCE=/data", "-e BACKUP=/backups/main"] {
-        let command = format!("run --rm {flags} {container} sh /shared/start");
-        let error = swarm.cli(0, &command.split(' ').collect::<Vec<_>>()).expect_failure();
-        assert!(error.contains("already runs PostgreSQL"), "{error}");
-    }
-    assert_eq!(databases.starts_on(0), 1);
+    // The namespace outlasts the container that created it.
+    swarm.cli_ok("rm -f first");
+    assert_eq!(start("third", container), first);
 }
 
 #[test]
@@ -271,6 +203,10 @@ impl Databases {
             swarm,
             container: format!("{container} {image}"),
         }
+    }
+
+    fn write_script(&self, script: &str) {
+        fs::write(self.swarm.directory().join("shared/start"), script).expect("failed to write the script");
     }
 
     /// Counts the starts of servers that this host's copy of the volume has recorded.

@@ -1,0 +1,143 @@
+//! Translates the paths of containers to the host's, and compares directories however they are reached.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use crate::MountPoint;
+
+/// A directory's device and inode.
+type Identity = (u64, u64);
+
+/// The directories of the host that a container can write to.
+#[derive(Debug, Default)]
+pub(super) struct WritableDirectories {
+    sources: BTreeSet<Identity>,
+    /// The sources and all directories above them.
+    ancestors: BTreeSet<Identity>,
+}
+
+impl WritableDirectories {
+    /// Blocks.
+    pub(super) fn of(mounts: &[MountPoint]) -> Self {
+        let mut directories = Self::default();
+        for mount in mounts.iter().filter(|mount| writes_to_host(mount)) {
+            let Ok(source) = fs::canonicalize(&mount.source) else {
+                continue;
+            };
+            if let Some(identity) = identity_of(&source) {
+                directories.sources.insert(identity);
+                directories.ancestors.extend(source.ancestors().filter_map(identity_of));
+            }
+        }
+        directories
+    }
+
+    /// Returns whether both containers can write to some directory.
+    pub(super) fn overlap(&self, other: &Self) -> bool {
+        !self.sources.is_disjoint(&other.ancestors) || !other.sources.is_disjoint(&self.ancestors)
+    }
+
+    /// Counts the directories that only one of the two containers mounts.
+    pub(super) fn differences(&self, other: &Self) -> usize {
+        self.sources.symmetric_difference(&other.sources).count()
+    }
+}
+
+pub(super) fn writes_to_host(mount: &MountPoint) -> bool {
+    mount.writable && !is_tmpfs(mount)
+}
+
+/// Returns the mount that has this path of the container, and the path on the host.
+pub(super) fn on_host<'a>(path: &Path, mounts: &'a [MountPoint]) -> Option<(&'a MountPoint, PathBuf)> {
+    let mount = mounts
+        .iter()
+        .filter(|mount| path.starts_with(&mount.target))
+        .max_by_key(|mount| Path::new(&mount.target).components().count())?;
+    if is_tmpfs(mount) {
+        return None;
+    }
+    Some((mount, mount.source.join(path.strip_prefix(&mount.target).ok()?)))
+}
+
+/// A directory that does not exist yet is compared by its name and its parent. Blocks.
+pub(super) fn is_same_directory(left: &Path, right: &Path) -> bool {
+    if let (Some(left), Some(right)) = (identity_of(left), identity_of(right)) {
+        return left == right;
+    }
+    match (left.parent(), right.parent()) {
+        (Some(left_parent), Some(right_parent)) => {
+            left.file_name() == right.file_name() && is_same_directory(left_parent, right_parent)
+        }
+        (None, _) | (_, None) => false,
+    }
+}
+
+fn is_tmpfs(mount: &MountPoint) -> bool {
+    mount.source.as_os_str().is_empty()
+}
+
+/// Returns `None` unless the path is a directory.
+fn identity_of(path: &Path) -> Option<Identity> {
+    let metadata = fs::metadata(path).ok()?;
+    metadata.is_dir().then(|| (metadata.dev(), metadata.ino()))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    pub(in crate::postgres) fn bind(source: &Path, target: &str) -> MountPoint {
+        MountPoint {
+            kind: "bind".to_owned(),
+            name: None,
+            source: source.to_owned(),
+            target: target.to_owned(),
+            writable: true,
+            propagation: String::new(),
+            driver: String::new(),
+        }
+    }
+
+    #[test]
+    fn a_directory_is_recognized_by_any_path() {
+        let root = tempfile::tempdir().unwrap();
+        let parent = root.path().join("db");
+        let link = root.path().join("link");
+        fs::create_dir(&parent).unwrap();
+        symlink(&parent, &link).unwrap();
+
+        assert!(is_same_directory(&parent, &link));
+        assert!(is_same_directory(&parent.join("new"), &link.join("new")));
+        assert!(!is_same_directory(&parent, &link.join("new")));
+        assert!(!is_same_directory(&parent.join("1"), &parent.join("2")));
+    }
+
+    #[test]
+    fn only_writable_directories_overlap() {
+        let root = tempfile::tempdir().unwrap();
+        let mount = |name: &str| bind(&root.path().join(name), "/data");
+        for directory in ["db/main", "db/other"] {
+            fs::create_dir_all(root.path().join(directory)).unwrap();
+        }
+        symlink("db/main", root.path().join("link")).unwrap();
+        fs::write(root.path().join("localtime"), "").unwrap();
+        let overlap = |left: MountPoint, right: MountPoint| {
+            WritableDirectories::of(&[left]).overlap(&WritableDirectories::of(&[right]))
+        };
+
+        assert!(overlap(mount("db/main"), mount("link")));
+        assert!(overlap(mount("db"), mount("link")));
+        assert!(overlap(mount("link"), mount("db")));
+        assert!(!overlap(mount("db/main"), mount("db/other")));
+        assert!(!overlap(mount("localtime"), mount("localtime")));
+        let read_only = MountPoint {
+            writable: false,
+            ..mount("db")
+        };
+        assert!(!overlap(mount("db"), read_only));
+    }
+}
