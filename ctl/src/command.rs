@@ -213,7 +213,7 @@ impl Arguments {
                 command: StackCommand::Config(args),
                 ..
             } => crate::stack::config(&args),
-            Command::Route(RouteCommand::Import(args)) if args.file.is_some() => args.run_offline(),
+            Command::Route(RouteCommand::Import(args)) if !args.files.is_empty() => args.run_offline(),
             Command::Completion(args) => completion(&args),
             Command::Man(args) => man(args),
             Command::Help { command } => help(&command),

@@ -12,15 +12,15 @@ use shoal_traefik::{Conversion, RouterOutcome, Setup};
 
 use crate::failure::CommandError;
 use crate::limits::SPEC_BYTES_MAX;
-use crate::stack::read_document;
+use crate::stack::{default_override, read_document};
 
 #[derive(Args, Debug)]
 pub(crate) struct ImportArgs {
-    /// A Compose or stack file; without it, the running services are read
+    /// Compose or stack files, of which later ones override earlier ones; without any, the running services are read
     #[arg(value_name = "FILE")]
-    pub(crate) file: Option<PathBuf>,
+    pub(crate) files: Vec<PathBuf>,
     /// Convert this running stack (default: the services outside stacks)
-    #[arg(long, value_name = "string", conflicts_with = "file")]
+    #[arg(long, value_name = "string", conflicts_with = "files")]
     stack: Option<String>,
     /// Also read Traefik's static or dynamic YAML file, or the Compose file that runs it
     #[arg(long, value_name = "list")]
@@ -39,19 +39,42 @@ impl ImportArgs {
         self.import(setup)
     }
 
-    /// Converts the file, which needs no daemon.
+    /// Converts the files, which needs no daemon.
     pub(crate) fn run_offline(&self) -> Result<u8, Error> {
         self.import(Setup::default())
     }
 
     fn import(&self, mut setup: Setup) -> Result<u8, Error> {
-        if let Some(file) = &self.file {
-            setup.add_converted_file(&read_document(file)?);
+        if !self.files.is_empty() {
+            setup.add_converted_file(&read_document(&self.files)?);
         }
         for path in &self.traefik {
             add_file(&mut setup, path)?;
         }
-        print_conversion(&setup.convert(&self.entrypoint)?)
+        let mut conversion = setup.convert(&self.entrypoint)?;
+        conversion.warnings.extend(self.warnings_on_overrides()?);
+        print_conversion(&conversion)
+    }
+
+    /// Compose loads the file that overrides a default name by itself, unless the user names the files. It may also be
+    /// meant only for development, so it is not merged unasked.
+    fn warnings_on_overrides(&self) -> Result<Vec<String>, Error> {
+        let mut warnings = Vec::new();
+        let named = || self.files.iter().chain(&self.traefik);
+        for overlay in named().filter_map(|file| default_override(file)) {
+            if named().any(|file| file.canonicalize().ok() == overlay.canonicalize().ok()) {
+                continue;
+            }
+            let text = input::read_text(&overlay, SPEC_BYTES_MAX)?;
+            if text.to_lowercase().contains("traefik") {
+                warnings.push(format!(
+                    "{} has settings for Traefik, and was not read: if the deployment uses it, name it after its main \
+                     file, and in the same way.",
+                    overlay.display()
+                ));
+            }
+        }
+        Ok(warnings)
     }
 }
 
@@ -69,7 +92,7 @@ fn add_file(setup: &mut Setup, path: &Path) -> Result<(), Error> {
         source,
     })?;
     if document["services"].is_object() {
-        setup.add_other_file(&read_document(path)?);
+        setup.add_other_file(&read_document(&[path.to_owned()])?);
     } else {
         setup.add_traefik_file(&document);
     }

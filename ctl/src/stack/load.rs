@@ -62,9 +62,12 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<u8, Error> {
     Ok(EXIT_SUCCESS)
 }
 
-/// Reads one file as `shoal up` does, with the services of all profiles, and without converting them.
-pub(crate) fn read_document(file: &Path) -> Result<Value, Error> {
-    let flags = FileFlags::of_file(file);
+/// Merges files as `shoal up` does, with the services of all profiles, and without converting them.
+pub(crate) fn read_document(files: &[PathBuf]) -> Result<Value, Error> {
+    let flags = FileFlags {
+        compose_file: files.to_vec(),
+        ..FileFlags::default()
+    };
     let directory = flags.directory()?;
     let env_file = directory.join(".env");
     let env_files = if env_file.is_file() { vec![env_file] } else { Vec::new() };

@@ -372,11 +372,19 @@ fn default_files(start: &Path) -> Vec<PathBuf> {
     let Some(main) = candidates.find(|file| file.is_file()) else {
         return Vec::new();
     };
-    let overrides = FILE_NAMES.map(|name| main.with_file_name(name.replace('.', ".override.")));
-    match overrides.into_iter().find(|file| file.is_file()) {
+    match default_override(&main) {
         Some(overlay) => vec![main, overlay],
         None => vec![main],
     }
+}
+
+/// Returns the file that Compose would merge into `main`, if it has a default name.
+pub(crate) fn default_override(main: &Path) -> Option<PathBuf> {
+    if !FILE_NAMES.iter().any(|name| main.ends_with(name)) {
+        return None;
+    }
+    let overrides = FILE_NAMES.map(|name| main.with_file_name(name.replace('.', ".override.")));
+    overrides.into_iter().find(|file| file.is_file())
 }
 
 /// Returns the `name` in the files. It replaces variables only in `name`, so that `down` needs none of the others.

@@ -58,21 +58,22 @@ impl Outcome {
 }
 
 fn run(services: &Value, statics: &str, flags: &str) -> Outcome {
-    let directory = tempfile::TempDir::new().unwrap();
     let stack = json!({"version": "3.8", "services": services}).to_string();
-    for (name, content) in [
-        ("stack.yml", stack.as_str()),
-        ("static.yml", statics),
-        ("dynamic.yml", DYNAMIC),
-    ] {
+    let files = [("stack.yml", stack.as_str()), ("static.yml", statics)];
+    run_with_files(&files, &format!("stack.yml {flags}"))
+}
+
+fn run_with_files(files: &[(&str, &str)], arguments: &str) -> Outcome {
+    let directory = tempfile::TempDir::new().unwrap();
+    for (name, content) in [("dynamic.yml", DYNAMIC)].iter().chain(files) {
         std::fs::write(directory.path().join(name), content).unwrap();
     }
     let mut command = Command::new(SHOAL);
     command
         .env_clear()
         .current_dir(&directory)
-        .args(["route", "import", "stack.yml"])
-        .args(flags.split_whitespace());
+        .args(["route", "import"])
+        .args(arguments.split_whitespace());
     Outcome::of(&mut command)
 }
 
@@ -578,6 +579,89 @@ fn a_path_of_another_stacks_sign_in_service_is_handed_over() {
             outcome.notes
         );
         assert_eq!(outcome.labels().is_null(), path.is_null());
+    }
+}
+
+#[test]
+fn a_guard_in_an_override_file_is_merged_or_reported() {
+    let main = json!({"services": app("routers.site.rule=Host(`a.test`)")}).to_string();
+    let overlay = "services: {app: {deploy: {labels: [traefik.http.routers.site.middlewares=lan@file]}}}";
+    let import = |overlay_name: &str, files: &str| {
+        run_with_files(
+            &[
+                ("compose.yaml", &main),
+                (overlay_name, overlay),
+                ("static.yml", ENTRY_POINTS),
+            ],
+            &format!("{files} --traefik static.yml --traefik dynamic.yml"),
+        )
+    };
+    let merged = import("compose.override.yaml", "compose.yaml ./compose.override.yaml");
+    assert_eq!(merged.code, 0, "{}", merged.notes);
+    assert_eq!(merged.labels()["shoal.route.allow"], "10.0.0.0/8,fd00::/8");
+
+    for (overlay_name, files, warning) in [
+        (
+            "compose.override.yaml",
+            "compose.yaml",
+            "compose.override.yaml has settings for Traefik",
+        ),
+        (
+            "prod.yaml",
+            "compose.yaml --traefik prod.yaml",
+            "labels for service app, which were not merged",
+        ),
+    ] {
+        let outcome = import(overlay_name, files);
+        assert_eq!(outcome.code, 2);
+        assert!(outcome.notes.contains(warning), "{}", outcome.notes);
+    }
+}
+
+#[test]
+fn a_mounted_directory_may_hide_a_static_file() {
+    let mut services = app("routers.site.rule=Host(`a.test`)");
+    services["traefik"] = json!({
+        "image": "traefik:3",
+        "command": "--entrypoints.web.address=:80 --providers.swarm",
+        "ports": ["80:80"],
+        "volumes": ["/opt/conf:/etc/traefik/:ro"],
+    });
+    let outcome = run(&services, "", "");
+    assert_eq!(outcome.code, 2);
+    assert!(outcome.notes.contains("traefik.yml would replace"), "{}", outcome.notes);
+    assert_eq!(run(&services, "", "--entrypoint web=80").code, 0);
+}
+
+#[test]
+fn a_site_does_not_become_its_own_sign_in_service() {
+    for (stack, host, expected) in [
+        (json!("idp"), "idp-app", json!("idp_app:80/check")),
+        (Value::Null, "idp-app", Value::Null),
+        (json!("idp"), "app", Value::Null),
+    ] {
+        let mut site = app(&format!(
+            "routers.site.rule=Host(`a.test`)
+             routers.site.middlewares=idp
+             middlewares.idp.forwardauth.address=http://{host}/check"
+        ));
+        let sign_in = json!({"image": "idp", "networks": {"proxy": {"aliases": ["idp-app"]}}});
+        let mut other = json!({"services": {"app": sign_in}});
+        if !stack.is_null() {
+            other["name"] = stack;
+        }
+        let flags = "--traefik static.yml --entrypoint web=80";
+        let labels = site["app"]["deploy"]["labels"].as_array_mut().unwrap();
+        labels.push("traefik.enable=true".into());
+        let outcome = run(&site, &other.to_string(), flags);
+        assert_eq!(
+            outcome.labels()["shoal.route.forward-auth"],
+            expected,
+            "{}",
+            outcome.notes
+        );
+        assert_eq!(outcome.labels().is_null(), expected.is_null());
+        assert_eq!(outcome.notes.contains("Not converted"), expected.is_null());
     }
 }
 

@@ -72,6 +72,13 @@ pub(crate) fn forward_auth(route: &mut Route, settings: &Settings, config: &Conf
     // A service of the same stack is named by its key in the file, and any other by its full name.
     let name = match config.service_named(host) {
         Some(service) if service.is_own => &service.key,
+        Some(service) if config.has_own_service(&service.name) => {
+            return Err(Obstacle(format!(
+                "the name {} of its sign-in service would mean the service of this stack: set `name:` in the other \
+                 stack's file, or convert the running stack with --stack",
+                service.name
+            )));
+        }
         Some(service) => &service.name,
         None if host.contains('.') || host == "localhost" => return Err(OUTSIDE_SWARM.into()),
         None => host,

@@ -60,6 +60,7 @@ pub(crate) fn connect(router: &Definition, config: &Config, mut routes: Vec<Rout
         apply_balancer(route, &balancer, &transport)?;
     }
     let port = port(&balancer, service)?;
+    check_sign_in_is_meant(service, config, &routes)?;
     if service.is_own {
         let service = service.key.clone();
         Ok(Destination::OwnStack(Converted { service, port, routes }))
@@ -67,6 +68,21 @@ pub(crate) fn connect(router: &Definition, config: &Config, mut routes: Vec<Rout
         let service = service.name.clone();
         Ok(Destination::OtherStack(Converted { service, port, routes }))
     }
+}
+
+/// Fails if a service would be its own sign-in service, although another stack has a service of that name. A program
+/// that answers every path with 200 would admit everyone.
+fn check_sign_in_is_meant(service: &Service, config: &Config, routes: &[Route]) -> Result<(), Obstacle> {
+    let key = &service.key;
+    let mut sign_in_addresses = routes.iter().filter_map(Route::sign_in_address);
+    let asks_itself = sign_in_addresses.any(|address| address.split(':').next() == Some(key));
+    let mut others = config.services.iter().filter(|other| !other.is_own);
+    if service.is_own && asks_itself && others.any(|other| other.is_named(key)) {
+        return Err(Obstacle(format!(
+            "its sign-in service {key} may be this service or another stack's: write the full name in the address"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the backend that the router names, or else the one that is defined beside it.

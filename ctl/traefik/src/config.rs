@@ -231,6 +231,11 @@ impl Config {
         }
     }
 
+    /// Returns whether the converted stack has a service with this key.
+    pub(crate) fn has_own_service(&self, key: &str) -> bool {
+        self.services.iter().any(|service| service.is_own && service.key == key)
+    }
+
     /// Returns the service that Traefik reaches at a host name. If several have that name, it returns the one in the
     /// converted stack, or `None` if that leaves no single service.
     pub(crate) fn service_named(&self, host: &str) -> Option<&Service> {

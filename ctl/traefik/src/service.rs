@@ -4,18 +4,20 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use shoal_api::types::ServiceSpec;
-use shoal_compose::{STACK_LABEL, map_to_list, texts};
+use shoal_compose::{STACK_LABEL, map_to_list, service_name, texts};
 
 use crate::ports::PublishedPort;
 use crate::provider::Providers;
 use crate::settings::{Settings, add};
+
+const STATIC_DIRECTORIES: [&str; 2] = ["/etc/traefik", "/root/.config"];
 
 /// A service behind Traefik, or Traefik itself.
 #[derive(Debug, Default)]
 pub(crate) struct Service {
     /// Its key in the stack file.
     pub(crate) key: String,
-    /// The name by which another stack refers to it.
+    /// The name by which another stack refers to it. It is the key if the file does not name its stack.
     pub(crate) name: String,
     /// Whether it belongs to the stack that is converted.
     pub(crate) is_own: bool,
@@ -37,15 +39,15 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// Reads a service of a Compose file.
-    pub(crate) fn from_file(key: &str, service: &Value) -> Self {
+    /// Reads a service of a Compose file. `stack` is the file's `name`.
+    pub(crate) fn from_file(stack: Option<&str>, key: &str, service: &Value) -> Self {
         let text = |key: &str| service[key].as_str().unwrap_or_default().to_owned();
         let networks = service["networks"].as_object().into_iter().flatten();
         let mut aliases: Vec<String> = networks.flat_map(|(_, network)| texts(&network["aliases"])).collect();
         aliases.extend(texts(&service["container_name"]));
         Self {
             key: key.to_owned(),
-            name: key.to_owned(),
+            name: stack.map_or_else(|| key.to_owned(), |stack| service_name(stack, key)),
             is_own: false,
             service_labels: file_labels(&service["deploy"]["labels"]),
             container_labels: file_labels(&service["labels"]),
@@ -124,6 +126,15 @@ impl Service {
         labels
     }
 
+    /// Returns whether it looks like a part of a service, which an override file adds to it.
+    pub(crate) fn may_override(&self, other: &Self) -> bool {
+        let labels = self.labels(&Providers::of(&Settings::new()));
+        let has_labels = labels.keys().any(|key| key.starts_with("traefik."));
+        let is_incomplete = has_labels && !labels.contains_key("traefik.enable");
+        let may_be_same_stack = self.name == self.key || self.name == other.name;
+        self.key == other.key && may_be_same_stack && is_incomplete
+    }
+
     /// Returns whether it has a label for Traefik that is not among those in `read`.
     pub(crate) fn has_unread_labels(&self, read: &Settings) -> bool {
         let mut keys = self.container_labels.keys().chain(self.service_labels.keys());
@@ -164,6 +175,12 @@ impl Service {
         self.mounted_paths
             .iter()
             .any(|path| path.contains("/traefik.y") || path.contains("/traefik.toml"))
+    }
+
+    /// Returns whether it mounts a directory in which Traefik looks for its static configuration.
+    pub(crate) fn mounts_static_directory(&self) -> bool {
+        let mut paths = self.mounted_paths.iter().flat_map(|entry| entry.split(':'));
+        paths.any(|path| STATIC_DIRECTORIES.contains(&path.trim_end_matches('/')))
     }
 
     /// Returns whether `host_port` leads to `container_port` on every address of the host.

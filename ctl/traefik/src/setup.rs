@@ -90,6 +90,8 @@ impl Setup {
         }
         notes.extend(self.notes_on_traefik());
         notes.extend(self.notes_on_bound_ports());
+        warnings.extend(self.warnings_on_static_directory());
+        warnings.extend(self.warnings_on_overrides());
         warnings.extend(self.warnings_on_ports());
         warnings.extend(self.warnings_on_providers());
         let mut routers = router::routers(&self.config);
@@ -196,6 +198,35 @@ impl Setup {
         warnings
     }
 
+    /// A user who names the entry points has declared that no unknown file gives them middlewares.
+    fn warnings_on_static_directory(&self) -> Option<String> {
+        if self.files.contains(&FileKind::Static) || !self.config.declared_ports.is_empty() {
+            return None;
+        }
+        let mut services = self.config.traefik_services();
+        let service = services.find(|service| service.mounts_static_directory())?;
+        Some(format!(
+            "service {} mounts a directory in which a file traefik.yml would replace its arguments: add that file with \
+             --traefik, or if there is none, name the entry points with --entrypoint.",
+            service.name
+        ))
+    }
+
+    fn warnings_on_overrides(&self) -> Vec<String> {
+        let services = &self.config.services;
+        let mut warnings = Vec::new();
+        for other in services.iter().filter(|service| !service.is_own) {
+            if services.iter().any(|own| own.is_own && other.may_override(own)) {
+                warnings.push(format!(
+                    "a file of --traefik has labels for service {}, which were not merged: if it overrides the \
+                     converted file, name it after that file, without --traefik.",
+                    other.key
+                ));
+            }
+        }
+        warnings
+    }
+
     fn warnings_on_ports(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         let entry_points = section(&self.config.statics, "entrypoints.");
@@ -250,5 +281,5 @@ fn services_of(document: &Value) -> impl Iterator<Item = Service> {
         .as_object()
         .into_iter()
         .flatten()
-        .map(|(key, service)| Service::from_file(key, service))
+        .map(|(key, service)| Service::from_file(document["name"].as_str(), key, service))
 }
