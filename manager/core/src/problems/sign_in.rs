@@ -60,6 +60,12 @@ fn sign_in_fix(tables: &Tables, service: &Service, url: &str, auth: &ForwardAuth
                 None => format!("{} Or correct the name {in_label}.", sentence(&deploy)),
             }
         }
+        // With the port of its own route, a site that answers every path would admit everyone.
+        SignInFault::Port(other) if other.id == service.id => format!(
+            "The name {} means the site itself. Write the full name of the sign-in service, which begins with its \
+             stack's, {in_label}.",
+            auth.service
+        ),
         SignInFault::Port(other) => {
             let routes = tables.route_spec(other.id);
             if let Some(route) = routes.and_then(|routes| routes.to_tasks().next()) {

@@ -184,6 +184,22 @@ fn the_name_of_a_sign_in_service_is_mistyped() {
 }
 
 #[test]
+fn a_site_is_not_advised_to_be_its_own_sign_in_service() {
+    let mut swarm = Swarm::new();
+    swarm.create(labelled(
+        "route.forward-auth",
+        "web:9000/check",
+        probed(service("web", 1)),
+    ));
+    swarm.wait(300);
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(
+        fix.contains("means the site itself") && !fix.contains("web:80"),
+        "{fix}"
+    );
+}
+
+#[test]
 fn a_sign_in_service_loses_its_route() {
     let mut swarm = Swarm::new();
     swarm.create(with_routes(&["http://auth.example"], service("auth", 1)));
