@@ -66,7 +66,7 @@ mod volume;
 mod volume_record;
 
 pub use access::{AccessRequest, Actor, ActorKind, Confinement, StackPolicy, User, UserKey, UserPort};
-pub use alert::{AlertChannel, AlertChannelSpec, AlertRequest, DeliveryFailure, Silence, SilenceScope};
+pub use alert::{AlertChannel, AlertChannelSpec, AlertRequest, DeliveryFailure, DeliveryRetry, Silence, SilenceScope};
 pub use assignment::{
     AssignmentDiff, AssignmentSet, AttachmentDiff, Drained, HostAttachment, NetworkAssignment, NetworkService,
     NetworkTask, PeerEndpoints, Revision, RouteCheck, SecretOrConfigAssignment, ServiceBackend, ServiceEndpoints,

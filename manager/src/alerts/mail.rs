@@ -211,6 +211,8 @@ impl Account {
                 retry_after: None,
                 scope: if error.is_permanent() {
                     FailureScope::Message
+                } else if error.is_transient() {
+                    FailureScope::Unclear
                 } else {
                     FailureScope::Channel
                 },

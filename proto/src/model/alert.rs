@@ -53,6 +53,25 @@ pub struct DeliveryFailure {
     pub since: Timestamp,
     /// Why the delivery failed. The text contains neither the URL nor the secret.
     pub message: String,
+    #[serde(default, skip_serializing_if = "DeliveryRetry::is_empty")]
+    pub retry: DeliveryRetry,
+}
+
+/// What the next leader must know to continue the retries of a channel.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeliveryRetry {
+    /// The end of the pause that the receiver has asked for.
+    pub paused_until: Option<Timestamp>,
+    /// The addresses for which the mail server has deferred some of `records`.
+    pub recipients: Vec<String>,
+    pub records: Vec<(ProblemId, Announced)>,
+}
+
+impl DeliveryRetry {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// While it lasts, the start of a matching problem is not announced.
@@ -106,6 +125,8 @@ pub enum AlertRequest {
         /// this, and repeats the message.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         settled: Vec<(ProblemId, Announced)>,
+        #[serde(default, skip_serializing_if = "DeliveryRetry::is_empty")]
+        retry: DeliveryRetry,
     },
     /// A manager has announced a lost quorum to these channels. The new leader records it and announces its end.
     RecordOutage {

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    AlertChannel, AlertChannelId, AlertRequest, ChannelKind, NodeId, ProblemRecord, ProblemSubject, Timestamp,
+    AlertChannel, AlertChannelId, AlertRequest, ChannelKind, DeliveryRetry, NodeId, ProblemRecord, ProblemSubject,
+    Timestamp,
 };
 
 use super::affected::{affected_subjects, with_recoveries};
@@ -93,6 +94,8 @@ pub enum FailureScope {
     Channel,
     /// The receiver has refused this message, and may accept others.
     Message,
+    /// The receiver has answered with an error that may concern either this message or all.
+    Unclear,
     /// Only some of a mail's recipients were refused.
     Recipients {
         /// The recipients that may be accepted later.
@@ -118,6 +121,8 @@ struct ChannelState {
     is_sending: bool,
     /// The earliest time for the next message, by the rate limit and the backoff.
     next_send: Timestamp,
+    /// The end of the pause that the receiver asked for in its last answer.
+    paused_until: Option<Timestamp>,
     /// The number of failed deliveries since the last success.
     failures: u32,
     /// The channel had a failure in the store at the last plan.
@@ -295,6 +300,7 @@ impl ChannelState {
     /// Notes the result of the message in flight, and returns the report that stores it.
     fn complete(&mut self, message: &Message, result: Result<(), SendError>, now: Timestamp) -> AlertRequest {
         self.is_sending = false;
+        self.paused_until = None;
         let content = std::mem::take(&mut self.in_flight);
         let mut is_settled = has_arrived(&result);
         if is_settled && !is_deferred_mail(message) {
@@ -304,7 +310,9 @@ impl ChannelState {
         let failure = match result {
             Ok(()) => {
                 self.finish(message, now);
-                self.remaining_failure(message).map(str::to_owned)
+                let failure = self.remaining_failure(message).map(str::to_owned);
+                self.refused.accepted(message);
+                failure
             }
             Err(mut error) => {
                 if self.gives_up(message, &error.scope, now) {
@@ -327,6 +335,10 @@ impl ChannelState {
                 channel,
                 message,
                 settled: records,
+                retry: DeliveryRetry {
+                    paused_until: self.paused_until,
+                    ..self.deferred.to_store()
+                },
             },
             None => AlertRequest::Delivered { channel, records },
         }
@@ -363,8 +375,8 @@ impl ChannelState {
     /// Returns whether this failure ends the retries of a message.
     fn gives_up(&self, message: &Message, scope: &FailureScope, now: Timestamp) -> bool {
         match scope {
-            FailureScope::Channel => false,
-            FailureScope::Message if message.is_news() => self.refused.gives_up(message, now),
+            FailureScope::Message | FailureScope::Unclear if message.is_news() => self.refused.gives_up(message, now),
+            FailureScope::Channel | FailureScope::Unclear => false,
             // The next reminder or heartbeat replaces a refused one, but nothing replaces a deferred mail.
             FailureScope::Message => is_deferred_mail(message),
             FailureScope::Recipients { deferred, .. } => !deferred.is_empty() && self.deferred.gives_up(message, now),
@@ -374,6 +386,9 @@ impl ChannelState {
     /// Delays only as much as has failed: some recipients, one message, or the whole channel.
     fn schedule_retry(&mut self, message: &Message, content: Vec<News>, error: &SendError, now: Timestamp) {
         let mut pause = error.retry_after.unwrap_or_default().min(DELIVERY_RETRY_AFTER_MAX);
+        if !pause.is_zero() {
+            self.paused_until = Some(now + pause);
+        }
         match (&error.scope, message.purpose) {
             (FailureScope::Recipients { deferred, rejection }, _) => {
                 self.answered(message, now);
@@ -382,10 +397,12 @@ impl ChannelState {
                     self.rejection.clone_from(rejection);
                 }
             }
-            (FailureScope::Message, _) if message.is_news() => self.refused.add(message, &error.message, now),
+            (FailureScope::Message | FailureScope::Unclear, _) if message.is_news() => {
+                self.refused.add(message, &error.message, now)
+            }
             // A refused reminder or deferred mail is dropped.
             (FailureScope::Message, Purpose::News | Purpose::Reminder) => self.finish(message, now),
-            (FailureScope::Message | FailureScope::Channel, purpose) => {
+            (FailureScope::Message | FailureScope::Unclear | FailureScope::Channel, purpose) => {
                 // A heartbeat does not back off, because after a long pause its monitor would report the swarm as down.
                 let retries = if purpose == Purpose::Heartbeat {
                     0
@@ -441,7 +458,11 @@ impl ChannelState {
             self.failures = 0;
             self.next_send = now;
         }
-        if self.report.is_some() || !self.is_ready(now, due) {
+        if self.report.is_some() || self.is_sending {
+            return None;
+        }
+        self.resume(tables, channel, now);
+        if !self.is_ready(now, due) {
             return None;
         }
         if channel.failure.is_none() {
@@ -492,6 +513,25 @@ impl ChannelState {
             });
         }
         self.next_reminder(tables, channel, now, due)
+    }
+
+    /// Takes over the retries of an earlier leader. It changes nothing if this manager has stored them itself.
+    fn resume(&mut self, tables: &Tables, channel: &Arc<AlertChannel>, now: Timestamp) {
+        let Some(failure) = &channel.failure else { return };
+        let retry = &failure.retry;
+        if let Some(until) = retry.paused_until {
+            self.next_send = self.next_send.max(until);
+        }
+        if self.deferred.first().is_some() {
+            return;
+        }
+        let with_record = |(id, news): &(_, _)| Some((Arc::clone(tables.problem_record(*id)?), *news));
+        let news: Vec<News> = retry.records.iter().filter_map(with_record).collect();
+        if !news.is_empty() {
+            let message = compose(tables, channel, news.clone());
+            self.deferred
+                .set(&message, news, &retry.recipients, &failure.message, now);
+        }
     }
 
     /// Returns a reminder if one is due. People are reminded of all open problems at once.

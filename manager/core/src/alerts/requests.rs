@@ -9,7 +9,8 @@ use std::time::Duration;
 use shoal_proto::codec;
 use shoal_proto::model::{
     AlertChannel, AlertChannelId, AlertChannelSpec, AlertRequest, Announced, ChannelKind, ControlError,
-    ControlErrorKind, ControlReply, DeliveryFailure, Meta, ProblemId, Rule, Severity, Silence, SilenceScope, Timestamp,
+    ControlErrorKind, ControlReply, DeliveryFailure, DeliveryRetry, Meta, ProblemId, Rule, Severity, Silence,
+    SilenceScope, Timestamp,
 };
 
 use super::message::one_line;
@@ -117,6 +118,7 @@ pub(crate) fn apply(
             channel,
             message,
             settled,
+            retry,
         } => {
             mark_announced(pending, channel, settled);
             pending.change(channel, |channel| {
@@ -124,6 +126,7 @@ pub(crate) fn apply(
                 channel.failure = Some(DeliveryFailure {
                     since,
                     message: one_line(&message),
+                    retry,
                 });
             });
             return Ok(ControlReply::Done);
@@ -170,7 +173,11 @@ pub(crate) fn stop_heartbeats(pending: &mut PendingState) {
                        original is gone, remove the channel and add it again"
             .to_owned();
         pending.put(AlertChannel {
-            failure: Some(DeliveryFailure { since, message }),
+            failure: Some(DeliveryFailure {
+                since,
+                message,
+                retry: DeliveryRetry::default(),
+            }),
             ..channel
         });
     }

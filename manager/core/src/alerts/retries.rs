@@ -1,11 +1,11 @@
 //! Schedules the repetition of what a working receiver has refused, so that it delays no other message.
 //!
-//! Nothing is stored. A new leader sends refused news like any other, and does not know of deferred recipients.
+//! A new leader sends refused news like any other. It sends one mail for all that were deferred, to all who lack any.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use shoal_proto::model::{AlertChannel, Announced, ProblemId, ProblemRecord, Timestamp};
+use shoal_proto::model::{AlertChannel, Announced, DeliveryRetry, ProblemId, ProblemRecord, Timestamp};
 
 use super::message::{Message, Purpose};
 use crate::limits::{DEFERRED_MAIL_INTERVAL, DEFERRED_MAILS_MAX, DELIVERY_BACKOFF, DELIVERY_GIVE_UP};
@@ -43,7 +43,7 @@ impl RefusedNews {
             .extract_if(.., |news| self.refused_at.contains_key(&key(news)))
             .collect();
         if refused.len() < self.refused_at.len() {
-            // Some have been delivered or replaced, so the backoff starts again.
+            // Some have been replaced, so the backoff starts again.
             let still_due: BTreeSet<_> = refused.iter().map(key).collect();
             self.refused_at.retain(|news, _| still_due.contains(news));
             self.refusals = 0;
@@ -65,6 +65,14 @@ impl RefusedNews {
         let is_accepted = |id: ProblemId| accepted.is_news() && accepted.records.iter().any(|news| news.0 == id);
         let (_, error) = self.errors.iter().find(|(id, _)| !is_accepted(**id))?;
         Some(error.as_ref())
+    }
+
+    /// Once a retry has succeeded, the receiver may have recovered, so the rest is sent together like other news.
+    pub(super) fn accepted(&mut self, message: &Message) {
+        if message.is_news() && message.records.iter().any(|news| self.refused_at.contains_key(news)) {
+            self.refused_at.clear();
+            self.refusals = 0;
+        }
     }
 
     pub(super) fn add(&mut self, message: &Message, error: &str, now: Timestamp) {
@@ -107,6 +115,21 @@ pub(super) struct DeferredMail {
 impl DeferredMails {
     pub(super) fn first(&self) -> Option<&DeferredMail> {
         self.0.first()
+    }
+
+    /// Leaves out the reminders, which a new leader schedules itself.
+    pub(super) fn to_store(&self) -> DeliveryRetry {
+        let mut recipients = BTreeSet::new();
+        let mut records = BTreeMap::new();
+        for mail in self.0.iter().filter(|mail| mail.purpose == Purpose::News) {
+            recipients.extend(mail.recipients.iter().cloned());
+            records.extend(mail.news.iter().map(|(record, news)| (record.id, *news)));
+        }
+        DeliveryRetry {
+            paused_until: None,
+            recipients: recipients.into_iter().collect(),
+            records: records.into_iter().collect(),
+        }
     }
 
     /// Returns whether a mail that has just been deferred is too old, or finds no room.

@@ -391,7 +391,11 @@ fn a_failing_receiver_gets_the_latest_state_once_and_delays_no_other() {
         failure(&swarm),
         Some(DeliveryFailure {
             since,
-            message: "refused ".to_owned()
+            message: "refused ".to_owned(),
+            retry: DeliveryRetry {
+                paused_until: Some(swarm.attempts.last().unwrap().0 + SECOND * 77),
+                ..DeliveryRetry::default()
+            },
         })
     );
     swarm.end(id);
@@ -730,6 +734,7 @@ fn users_silence_and_see_only_their_stacks_and_no_client_reports() {
         ),
         (
             AlertRequest::DeliveryFailed {
+                retry: DeliveryRetry::default(),
                 channel,
                 message: String::new(),
                 settled: Vec::new(),
@@ -804,6 +809,63 @@ fn a_refused_message_blocks_no_other_and_is_given_up_after_its_end() {
     swarm.end(next);
     assert_eq!(swarm.run(60), ["hook -next", "ops -next"]);
     assert_eq!(find_channel(swarm.pending.tables(), "hook").unwrap().failure, None);
+}
+
+#[test]
+fn an_unclear_error_blocks_no_other_message_and_an_outage_ends_with_few() {
+    let mut swarm = Swarm::new();
+    swarm.broken.push(("bad", failure_of(FailureScope::Unclear)));
+    swarm.start(&problem(Rule::CrashLoop, "bad", None));
+    swarm.start(&problem(Rule::CrashLoop, "beside", None));
+    assert_eq!(swarm.run(900), ["ops +beside"]);
+    swarm.start(&problem(Rule::CrashLoop, "later", None));
+    assert_eq!(swarm.run(2), ["ops +later"]);
+
+    swarm.broken = vec![("ops", failure_of(FailureScope::Unclear))];
+    for number in 0..8 {
+        swarm.start(&problem(Rule::CrashLoop, &format!("web{number}"), None));
+    }
+    assert_eq!(swarm.run(900), [""; 0]);
+    swarm.broken.clear();
+    let messages = swarm.run(900);
+    assert_eq!(messages.len(), 2, "{messages:?}");
+    assert_eq!(messages.concat().matches('+').count(), 9, "{messages:?}");
+    assert_eq!(failure_of_ops(&swarm), None);
+}
+
+#[test]
+fn a_new_leader_keeps_the_pause_that_the_receiver_asked_for() {
+    let mut swarm = Swarm::new();
+    let error = SendError {
+        retry_after: Some(SECOND * 900),
+        ..SendError::default()
+    };
+    swarm.broken.push(("ops", error));
+    swarm.start(&problem(Rule::CrashLoop, "web", None));
+    swarm.run(100);
+    swarm.broken.clear();
+    swarm.planner = planner(2);
+    assert_eq!(swarm.run(3600), ["ops +web"]);
+    assert!(
+        (900..=901).contains(&swarm.pauses("ops")[0]),
+        "{:?}",
+        swarm.pauses("ops")
+    );
+}
+
+#[test]
+fn a_new_leader_repeats_the_deferred_mails() {
+    let mut swarm = Swarm::new();
+    swarm.broken.push(("ops", defers_bob(None)));
+    for name in ["web", "db"] {
+        swarm.start(&problem(Rule::CrashLoop, name, None));
+        swarm.run(60);
+    }
+    swarm.broken.clear();
+    swarm.planner = planner(2);
+    assert_eq!(swarm.run(3600), ["ops +web +db"]);
+    assert_eq!(swarm.attempts.last().unwrap().1.recipients, ["bob"]);
+    assert_eq!(failure_of_ops(&swarm), None);
 }
 
 #[test]

@@ -1031,6 +1031,7 @@ fn each_lasting_fault_has_its_rule() {
         .unwrap();
     let channel = swarm.host.plane.tables().alert_channels().next().unwrap().id;
     let request = Box::new(AlertRequest::DeliveryFailed {
+        retry: Default::default(),
         channel,
         message: "refused".to_owned(),
         settled: Vec::new(),
