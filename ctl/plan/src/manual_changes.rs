@@ -3,14 +3,23 @@
 //! A manual change is a revision with the origin `direct`, as `service update` makes. A release undoes it by returning a
 //! field to the value that it had before. A new value is an edit of the files, which needs no warning.
 
-use shoal_api::types::{FieldChange, Revision, RevisionState};
+use shoal_api::types::{FieldChange, Revision, RevisionService, RevisionState};
 use shoal_syntax::human::byte_size;
 use shoal_syntax::label::STOPPED;
 
-/// Returns a warning for each field in which `release` undoes a manual change. `history` has the oldest revision first.
+/// Returns a warning for each manual change or removal that `release` undoes. `history` has the oldest revision first.
 #[must_use]
 pub fn undone_changes(release: &Revision, history: &[Revision]) -> Vec<String> {
     let mut warnings = Vec::new();
+    for service in release.services.iter().filter(|service| service.action == "create") {
+        if let Some(number) = manual_removal(history, release.number, &service.name) {
+            warnings.push(format!(
+                "WARNING: this release undoes the manual removal of {} (revision {number}); to keep it removed, take it \
+                 out of the Compose file",
+                service.name
+            ));
+        }
+    }
     for service in release.services.iter().filter(|service| service.action == "update") {
         for change in &service.changes {
             // `shoal compose` stops and starts services with this label, which no file has.
@@ -33,19 +42,29 @@ pub fn undone_changes(release: &Revision, history: &[Revision]) -> Vec<String> {
     warnings
 }
 
+/// Returns the last revision that changed the service, if it was a manual removal.
+fn manual_removal(history: &[Revision], release: u64, service: &str) -> Option<u64> {
+    let (revision, entry) = applied_entries(history, release, service).next()?;
+    (revision.origin == "direct" && entry.action == "remove").then_some(revision.number)
+}
+
+/// Returns the changes of a service before the revision `release`, newest first.
+fn applied_entries<'a>(
+    history: &'a [Revision],
+    release: u64,
+    service: &'a str,
+) -> impl Iterator<Item = (&'a Revision, &'a RevisionService)> {
+    let earlier = history.iter().rev().filter(move |revision| revision.number < release);
+    let in_effect = earlier.filter(|revision| revision.state != RevisionState::Reverted);
+    in_effect.filter_map(move |revision| {
+        let mut entries = revision.services.iter();
+        Some((revision, entries.find(|entry| entry.name == service && entry.applied)?))
+    })
+}
+
 /// Returns the manual revision that `change` undoes. The search ends at the last release that set the field.
 fn undone_revision(history: &[Revision], release: u64, service: &str, change: &FieldChange) -> Option<u64> {
-    for revision in history.iter().rev() {
-        if revision.number >= release || revision.state == RevisionState::Reverted {
-            continue;
-        }
-        let Some(entry) = revision
-            .services
-            .iter()
-            .find(|entry| entry.name == service && entry.applied)
-        else {
-            continue;
-        };
+    for (revision, entry) in applied_entries(history, release, service) {
         if entry.action != "update" {
             return None;
         }
@@ -72,8 +91,6 @@ fn readable(field: &str, value: Option<&str>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use shoal_api::types::RevisionService;
-
     use super::*;
 
     /// Each step has an origin, and the memory limit before and after it in MiB. The last step is the release.
@@ -115,6 +132,17 @@ mod tests {
         ]));
         assert!(text.contains("of shop_web (revision 1)"), "{text}");
         assert!(text.contains("from 128 MiB back to 32 MiB"), "{text}");
+    }
+
+    #[test]
+    fn the_return_of_a_removed_service_is_reported() {
+        for (origin, is_reported) in [("direct", true), ("deploy", false)] {
+            let mut revisions = history(&[(origin, 32, 32), ("deploy", 32, 32)]);
+            revisions[0].services[0].action = "remove".to_owned();
+            revisions[1].services[0].action = "create".to_owned();
+            let text = warnings(&revisions);
+            assert_eq!(text.contains("removal of shop_web (revision 1)"), is_reported, "{text}");
+        }
     }
 
     #[test]

@@ -9,7 +9,9 @@ use shoal_plan::undone_changes;
 /// The managers have already accepted the release, so a history that cannot be read does not fail the command.
 pub(super) async fn warn_if_undone(client: &Client, release: &Revision) {
     let is_updated = |service: &RevisionService| service.action == "update" && !service.changes.is_empty();
-    if !release.services.iter().any(is_updated) {
+    let may_be_restored = |service: &RevisionService| service.action == "create" && release.number > 1;
+    let mut services = release.services.iter();
+    if !services.any(|service| is_updated(service) || may_be_restored(service)) {
         return;
     }
     let call = client.get(revisions_path(&release.stack), "list the revisions");
