@@ -126,6 +126,7 @@ fn objects_are_counted() {
         meta: Meta::default(),
         kind: SecretOrConfigKind::Secret,
         spec: SecretOrConfigSpec::default(),
+        is_manual: false,
     };
     pending_state.put(secret);
     pending_state.prepare();

@@ -51,6 +51,7 @@ fn driver_request(driver: &str) -> DriverRequest {
         meta: Meta::default(),
         kind,
         spec,
+        is_manual: false,
     });
     DriverRequest {
         id,

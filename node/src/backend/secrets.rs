@@ -175,6 +175,7 @@ mod tests {
             meta: Meta::default(),
             kind: SecretOrConfigKind::Secret,
             spec,
+            is_manual: false,
         };
         let found = |pairs: &[(&str, &str)]| {
             let mut filters = Filters::default();

@@ -272,7 +272,8 @@ mod tests {
                 id,
                 meta: Meta::default(),
                 kind,
-                spec
+                spec,
+                is_manual: false,
             })
             .spec
             .driver,

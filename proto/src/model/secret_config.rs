@@ -20,6 +20,9 @@ pub struct SecretOrConfig {
     pub meta: Meta,
     pub kind: SecretOrConfigKind,
     pub spec: SecretOrConfigSpec,
+    /// The content was replaced outside a release, and no release has confirmed it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_manual: bool,
 }
 
 /// Distinguishes secrets from configs.

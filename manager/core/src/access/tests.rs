@@ -91,6 +91,7 @@ impl Swarm {
                 meta: Meta::default(),
                 kind,
                 spec,
+                is_manual: false,
             });
         }
         let mut swarm = Self(pending, Random::new([1; 4]));
@@ -917,6 +918,7 @@ fn a_deployer_can_roll_back_past_a_removed_secret_only_with_one_that_it_may_use(
         meta: Meta::default(),
         kind,
         spec: own,
+        is_manual: false,
     });
     let key = UserKey {
         id: swarm.0.tables().user_named("deployer").unwrap().id,

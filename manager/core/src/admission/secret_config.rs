@@ -331,6 +331,7 @@ mod tests {
                 meta: Meta::default(),
                 kind: SecretOrConfigKind::Secret,
                 spec: spec(number),
+                is_manual: false,
             };
             let checked = check_secret_or_config(pending_state.tables(), SecretOrConfigKind::Secret, &object.spec);
             pending_state.put(object);

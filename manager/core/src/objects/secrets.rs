@@ -61,7 +61,15 @@ pub(crate) fn update(
     spec: SecretOrConfigSpec,
 ) -> Result<ControlReply, ControlError> {
     guarding_routes(pending_state, random, |state, random| {
-        update_unguarded(state, random, kind, reference, version, spec.clone())
+        let earlier = find_secret_or_config(state.tables(), kind, reference)?.id;
+        let reply = update_unguarded(state, random, kind, reference, version, spec.clone())?;
+        if let Some(object) = state.tables().secret_or_config_named(kind, &spec.name)
+            && object.id != earlier
+            && object.spec.labels.contains_key(STACK_LABEL)
+        {
+            state.change(object.id, |object| object.is_manual = true);
+        }
+        Ok(reply)
     })
 }
 
@@ -91,7 +99,13 @@ fn put(
         created_at: pending_state.now(),
         ..Meta::default()
     };
-    pending_state.put(SecretOrConfig { id, meta, kind, spec });
+    pending_state.put(SecretOrConfig {
+        id,
+        meta,
+        kind,
+        spec,
+        is_manual: false,
+    });
     id
 }
 
@@ -204,7 +218,13 @@ pub(crate) fn remove(
 
 /// Returns a copy that is safe for the API. Secret data leaves the managers only for tasks.
 pub(crate) fn redacted(object: &SecretOrConfig) -> SecretOrConfig {
-    let SecretOrConfig { id, meta, kind, spec } = object;
+    let SecretOrConfig {
+        id,
+        meta,
+        kind,
+        spec,
+        is_manual,
+    } = object;
     let data = match kind {
         SecretOrConfigKind::Secret => SensitiveBytes::default(),
         SecretOrConfigKind::Config => spec.data.clone(),
@@ -215,5 +235,6 @@ pub(crate) fn redacted(object: &SecretOrConfig) -> SecretOrConfig {
         meta: *meta,
         kind: *kind,
         spec,
+        is_manual: *is_manual,
     }
 }

@@ -23,7 +23,7 @@ use super::replaced_volumes::replaced_volumes;
 use super::second_writers::{self, RestoredSpecs, second_writer};
 use super::services::{create_service, update_service};
 use super::side_effects::side_effect_warnings;
-use super::target::{self, Target};
+use super::target::{self, Target, WrittenObjects};
 use super::{advance, direct, history, homes, one_off, route_guards, view};
 use crate::admission::check_all_certificates;
 use crate::alerts::end_release_failures;
@@ -178,7 +178,7 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
         && active.policy == revision.policy
         && repeats_revision(pending.tables(), active, &entries)
     {
-        return Ok(reply(pending.tables(), active, target.actions));
+        return Ok(reply(pending.tables(), active, target.written));
     }
     if let Some(active) = &active {
         history::supersede(pending, active, &entries);
@@ -198,7 +198,7 @@ fn store(pending: &mut PendingState, random: &mut Random, release: &Release) -> 
         pending.put(revision.clone());
         history::trim(pending, &release.stack);
     }
-    Ok(reply(pending.tables(), &revision, target.actions))
+    Ok(reply(pending.tables(), &revision, target.written))
 }
 
 /// Returns whether none of the entries has a working spec to return to: each creates its service, or follows a first
@@ -220,11 +220,11 @@ fn is_first_release(tables: &Tables, stack: &str, entries: &[RevisionEntry]) -> 
 
 /// Builds the reply for a revision. It warns of the rotated secrets that the revision, its canaries or its revert would
 /// bring back, and of the other harm that a rollback may do.
-fn reply(tables: &Tables, revision: &StackRevision, actions: Vec<String>) -> RevisionView {
+fn reply(tables: &Tables, revision: &StackRevision, written: WrittenObjects) -> RevisionView {
+    let WrittenObjects { actions, mut warnings } = written;
     let view = view::of(tables, revision);
     let entries = || view.entries.iter().map(|(entry, _)| entry);
     let changes = || entries().filter_map(|entry| Some((entry.before.as_deref(), entry.after.as_deref()?)));
-    let mut warnings = Vec::new();
     if revision.origin == RevisionOrigin::Deploy {
         warnings.extend(changes().filter_map(|(before, after)| canary_warning(tables, before?, after)));
         for (before, after) in changes() {

@@ -32,10 +32,16 @@ pub(super) struct Target {
     pub(super) services: BTreeMap<String, Option<ServiceSpec>>,
     /// The `pre_start` steps, by service name.
     pub(super) hooks: BTreeMap<String, Vec<OneOff>>,
-    /// What was done to networks, secrets and configs.
-    pub(super) actions: Vec<String>,
+    pub(super) written: WrittenObjects,
     /// The services that the release waits for even if they are unchanged.
     pub(super) awaited: BTreeSet<String>,
+}
+
+/// What was done to networks, secrets and configs.
+#[derive(Default)]
+pub(super) struct WrittenObjects {
+    pub(super) actions: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 /// Returns the release's target. Also writes its networks, secrets and configs, which affects no running task.
@@ -47,9 +53,9 @@ pub(super) fn resolve(
     let stack = &release.stack;
     let mut target = match &release.target {
         ReleaseTarget::Specs(specs) => {
-            let actions = write_objects(pending, random, stack, specs)?;
+            let written = write_objects(pending, random, stack, specs)?;
             Target {
-                actions,
+                written,
                 ..of_specs(pending.tables(), stack, specs)?
             }
         }
@@ -99,15 +105,15 @@ fn adapt_to_stored(pending: &PendingState, stack: &str, target: &mut Target) -> 
     Ok(())
 }
 
-/// Creates the stack's missing networks, and creates or updates its secrets and configs. Returns a line for each
-/// action.
+/// Creates the stack's missing networks, and creates or updates its secrets and configs.
 fn write_objects(
     pending: &mut PendingState,
     random: &mut Random,
     stack: &str,
     specs: &StackSpecs,
-) -> Result<Vec<String>, ControlError> {
+) -> Result<WrittenObjects, ControlError> {
     let mut actions = Vec::new();
+    let mut warnings = Vec::new();
     for spec in &specs.networks {
         let owner = pending
             .tables()
@@ -134,11 +140,21 @@ fn write_objects(
             spec.clone(),
         )?;
         // New content is stored as a new object under the same name, so a different ID shows that it has changed.
-        if stored(pending).is_some_and(|object| object.id != known.id) {
+        let has_new_content = stored(pending).is_some_and(|object| object.id != known.id);
+        if has_new_content {
             actions.push(format!("Updating {kind} {}", spec.name));
         }
+        if known.is_manual && has_new_content {
+            warnings.push(format!(
+                "WARNING: this release undoes a manual change of {kind} {}; to keep the change, make it in the \
+                 project's files",
+                spec.name
+            ));
+        } else if known.is_manual {
+            pending.change(known.id, |object| object.is_manual = false);
+        }
     }
-    Ok(actions)
+    Ok(WrittenObjects { actions, warnings })
 }
 
 /// Returns the target of a deploy: the given specs, with their references resolved to IDs.
@@ -183,7 +199,7 @@ fn of_specs(tables: &Tables, stack: &str, specs: &StackSpecs) -> Result<Target, 
         origin: RevisionOrigin::Deploy,
         services,
         hooks,
-        actions: Vec::new(),
+        written: WrittenObjects::default(),
         awaited: BTreeSet::new(),
     })
 }
@@ -213,7 +229,7 @@ fn of_revision(tables: &Tables, stack: &str, number: Option<u64>) -> Result<Targ
         origin: RevisionOrigin::Rollback(chosen.number),
         services: specs_at(tables, &revisions, &chosen),
         hooks: BTreeMap::new(),
-        actions: Vec::new(),
+        written: WrittenObjects::default(),
         awaited: BTreeSet::new(),
     })
 }

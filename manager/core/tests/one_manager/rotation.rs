@@ -262,6 +262,30 @@ fn an_automatic_rollback_names_the_old_secret_also_if_it_had_another_name() {
 }
 
 #[test]
+fn a_release_warns_if_it_undoes_a_manual_change_of_a_secret() {
+    let warning = "undoes a manual change of secret key";
+    for (content_in_files, is_undone) in [("old", true), ("manual", false)] {
+        let mut host = deployed("");
+        let stored = host.plane.tables().secret_or_config_named(KIND, "key").unwrap().clone();
+        let mut changed = spec("key", b"manual");
+        changed.labels = stored.spec.labels.clone();
+        host.request(ControlRequest::UpdateSecretOrConfig {
+            kind: KIND,
+            reference: "key".to_owned(),
+            version: stored.meta.version,
+            spec: Box::new(changed),
+        })
+        .unwrap();
+        let warnings = send(&mut host, files("v1", content_in_files, ""), false).unwrap();
+        assert_eq!(warnings.contains(warning), is_undone, "{warnings}");
+        settle(&mut host, TaskState::Running);
+
+        let warnings = send(&mut host, files("v1", "next", ""), false).unwrap();
+        assert!(!warnings.contains(warning), "{warnings}");
+    }
+}
+
+#[test]
 fn a_rotation_alone_skips_the_canary_and_any_other_warns() {
     for (share, code, expected, warning) in [
         ("10%", "v1", "v1 new", "without a canary"),

@@ -66,6 +66,7 @@ fn secret() -> SecretOrConfig {
         meta,
         kind: SecretOrConfigKind::Secret,
         spec,
+        is_manual: false,
     }
 }
 

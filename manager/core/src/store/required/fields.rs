@@ -111,7 +111,7 @@ checked_fields! {
 
     // Other objects
     Meta { version, created_at, updated_at }
-    SecretOrConfig { id, meta, kind, spec }
+    SecretOrConfig { id, meta, kind, spec, is_manual }
     SecretDriver { name, options }
     Volume { id, meta, spec, info, may_exist, users, publications, removed, error }
     VolumeAccess { scope, sharing, file_system }
