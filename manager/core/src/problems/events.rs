@@ -11,6 +11,7 @@ use shoal_proto::model::{
 use super::check::{problem, service_subject, stack_subject};
 use super::data::data_subject;
 use super::lost_protection;
+use super::rollbacks::by_author;
 use super::spec_changes::{changes, short_image};
 use crate::predicates::update_state;
 use crate::store::{Change, Difference, Tables};
@@ -88,14 +89,8 @@ fn of_revision(tables: &Tables, revision: &StackRevision) -> Option<Event> {
     if lines.is_empty() {
         return None;
     }
-    let StackRevision {
-        stack, number, author, ..
-    } = revision;
-    let by = if author.is_empty() {
-        String::new()
-    } else {
-        format!(" by {author}")
-    };
+    let StackRevision { stack, number, .. } = revision;
+    let by = by_author(revision);
     let title = format!("Revision {number} of stack {stack} was released{by}{outcome}");
     let cause = lines.join(" ");
     let since = revision.meta.created_at;
@@ -153,7 +148,17 @@ fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp)
         return None;
     }
     let title = format!("Service {} was {verb}", spec.name);
-    let cause = format!("{}: {}.", spec.name, changes(released.previous_spec.as_ref()?, spec));
+    let mut cause = format!("{}: {}.", spec.name, changes(released.previous_spec.as_ref()?, spec));
+    let revisions = spec
+        .stack()
+        .map(|stack| tables.stack_revisions(stack))
+        .unwrap_or_default();
+    let has_service = |revision: &StackRevision| tables.entry_named(revision.id, &spec.name).is_some();
+    if let Some(revision) = revisions.iter().rfind(|revision| has_service(revision))
+        && !revision.author.is_empty()
+    {
+        cause += &format!(" It was changed{}.", by_author(revision));
+    }
     let since = released.update_status.as_ref().map_or(now, |status| status.started_at);
     Some(Event {
         problem: problem(Rule::Release, service_subject(after), since, &title, &cause, NO_FIX),

@@ -8,9 +8,9 @@ use shoal_proto::model::{
     StackRevision, Timestamp, UpdateReason,
 };
 
-use super::check::{Check, stack_subject};
+use super::check::{Check, sentence, stack_subject};
 use super::reverts::describe_leftovers;
-use super::rollbacks::{Suspicion, revision_name, suspected_release};
+use super::rollbacks::{Suspicion, by_author, revision_name, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
 use super::spec_changes::{changes, risky_changes, serves_differently};
 use crate::explain::logged_errors;
@@ -19,6 +19,7 @@ use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, RELEASE_MESSAGE_WA
 use crate::predicates::has_failed;
 use crate::reconcile::readiness::last_failed_task;
 use crate::releases::probed_sites::{lost_node_of, probe_failure, still_fails_after_revert};
+use crate::releases::route_guards::reverted_guard_of;
 use crate::store::Tables;
 
 /// A lower bound on a task's creation time that excludes no task.
@@ -208,8 +209,16 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
     {
         cause = format!("{cause} The log of {} reported {logged}.", failure.service);
     }
+    if let Some(clause) = reverted_guard_of(failure)
+        && !cause.contains(clause)
+    {
+        cause = format!("{cause} {}", sentence(clause));
+    }
     for leftover in describe_leftovers(check.tables, revision) {
         cause = format!("{cause} {leftover}");
+    }
+    if !revision.author.is_empty() {
+        cause = format!("{cause} It was released{}.", by_author(revision));
     }
     let rollback = missing_revert(check, revision, &failure.service);
     let title = format!("Revision {number} of stack {stack} {outcome}");

@@ -311,7 +311,20 @@ pub(super) fn was_removed(tables: &Tables, stack: &str, name: &str) -> bool {
 }
 
 pub(super) fn revision_name(revision: &StackRevision) -> String {
-    format!("revision {} of stack {}", revision.number, revision.stack)
+    format!(
+        "revision {} of stack {}{}",
+        revision.number,
+        revision.stack,
+        by_author(revision)
+    )
+}
+
+/// Continues a sentence. It is empty if the author is unknown.
+pub(super) fn by_author(revision: &StackRevision) -> String {
+    if revision.author.is_empty() {
+        return String::new();
+    }
+    format!(" by {}", revision.author)
 }
 
 fn find_culprit<'a>(

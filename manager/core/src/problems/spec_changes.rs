@@ -139,8 +139,15 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
             differences.push(name.to_owned());
         }
     }
+    let route_labels = |spec: &ServiceSpec| {
+        let mut labels = spec.labels.clone();
+        labels.retain(|key, _| key.starts_with(ROUTE));
+        labels
+    };
     if !differences.is_empty() {
         format!("changed {}", differences.join(", "))
+    } else if before.task == after.task && route_labels(before) != route_labels(after) {
+        "changed route labels".to_owned()
     } else if before.task.force_update == after.task.force_update {
         "changed other settings".to_owned()
     } else {

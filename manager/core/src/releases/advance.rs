@@ -18,6 +18,7 @@ use shoal_proto::model::{
 use super::apply::{self, Direction};
 use super::history::{abandon, end_revert, set_state};
 use super::probed_sites::{self, ProbeReports, Recovery};
+use super::route_guards::describe_reverted_guard;
 use super::{canary, newer_data, one_off, progress};
 use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_STALLED_AFTER, REVERT_WAIT};
 use crate::objects::secrets::reinstate;
@@ -359,7 +360,7 @@ impl ReleaseStep<'_> {
         }
     }
 
-    /// Adds to the failure's reason which services stay, and what happens to replaced secrets.
+    /// Adds to the failure's reason which services stay, and what happens to new guards and replaced secrets.
     fn explain_revert(&mut self, kept: &newer_data::Kept) {
         let keeps_secrets = self.revision.policy.keeps_secrets;
         if !kept.reasons.is_empty() {
@@ -367,7 +368,12 @@ impl ReleaseStep<'_> {
             self.add_to_reason(&format!("{}; {force}", kept.reasons.join("; ")));
         }
         let reverted = self.entries.iter().filter(|entry| !kept.services.contains(&entry.name));
-        if let Some(secrets) = reverted_secrets(self.pending.tables(), reverted.map(AsRef::as_ref)) {
+        let lost_guard = reverted.clone().find_map(|entry| describe_reverted_guard(entry));
+        let secrets = reverted_secrets(self.pending.tables(), reverted.map(AsRef::as_ref));
+        if let Some(text) = lost_guard {
+            self.add_to_reason(&text);
+        }
+        if let Some(secrets) = secrets {
             let verb = if keeps_secrets { "did not restore" } else { "restored" };
             self.add_to_reason(&format!("the revert {verb} {secrets}"));
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{Route, ServiceSpec};
+use shoal_proto::model::{ReleaseFailure, RevisionEntry, Route, ServiceSpec};
 use shoal_syntax::label::{self, RouteOption};
 
 use crate::labels::routes::effective_routes;
@@ -22,6 +22,8 @@ const GUARDS: [&str; 8] = [
 
 /// The guards that decide who gets in.
 const ACCESS_GUARDS: [&str; 3] = [label::ROUTE_ALLOW, label::ROUTE_BASIC_AUTH, label::ROUTE_FORWARD_AUTH];
+
+const REVERTED_GUARD: &str = "is not in effect, so its routes lack that protection";
 
 /// What a rollback does to a guard.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,6 +77,21 @@ pub(crate) fn lost_access_guard<'a>(current: &'a ServiceSpec, earlier: Option<&'
         }
     }
     None
+}
+
+/// Returns a clause for the reason of a release's failure, if reverting the entry might let more visitors in.
+pub(super) fn describe_reverted_guard(entry: &RevisionEntry) -> Option<String> {
+    let earlier = entry.before.as_deref()?;
+    let key = lost_access_guard(entry.after.as_deref()?, Some(earlier))?;
+    Some(format!("the new label {key} of {} {REVERTED_GUARD}", entry.name))
+}
+
+/// Finds the clause of [`describe_reverted_guard`].
+pub(crate) fn reverted_guard_of(failure: &ReleaseFailure) -> Option<&str> {
+    failure
+        .reason
+        .split("; ")
+        .find(|clause| clause.ends_with(REVERTED_GUARD))
 }
 
 /// Returns a route that the rollback takes from a service with a guard of access, and that guard. A wider route of

@@ -361,6 +361,19 @@ fn a_sign_in_fault_fails_a_release_only_if_its_stack_may_be_to_blame() {
 }
 
 #[test]
+fn a_revert_names_the_guard_that_is_not_in_effect() {
+    let mut swarm = running(site("web:1"));
+    release(&mut swarm, labelled("route.allow", "10.0.0.0/8", site("web:2")));
+    report_verdict(&mut swarm, Some(finding()));
+    swarm.wait(20);
+    report_verdict(&mut swarm, None);
+    swarm.wait(200);
+    let problem = &swarm.announced()[0].problem;
+    let sentence = "The new label shoal.route.allow of shop_web is not in effect";
+    assert!(problem.cause.contains(sentence), "{problem:?}");
+}
+
+#[test]
 fn a_release_warns_if_it_takes_a_site_s_sign_in_service_away() {
     let auth = |replicas| with_routes(&[OTHER_SITE], in_stack("shop", "auth", service("auth", replicas)));
     let mut swarm = Swarm::new();
