@@ -54,6 +54,10 @@ pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
     ))
 }
 
+pub(crate) fn could_not_get_image(task: &Task) -> bool {
+    task.status.lacks_image() || registry_that_rejected_login(task).is_some()
+}
+
 /// Returns the remedy for an image that its registry does not have. The spec may pin a digest that a new push does not
 /// bring back, so the command resolves the tag again.
 fn for_deleted_image(spec: &ServiceSpec) -> Option<String> {

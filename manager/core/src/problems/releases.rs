@@ -280,6 +280,11 @@ fn describe_failed_service(tables: &Tables, revision: &StackRevision, failure: &
                 "The earlier version of {name} did not start. Instead of that rollback, correct the project's files"
             )
         }
+        RevisionOrigin::Deploy | RevisionOrigin::Direct if has_failed_to_pull(failure) => {
+            format!(
+                "Check that the image of {name} exists under that name, that the nodes reach its registry, and that `shoal login` works there"
+            )
+        }
         RevisionOrigin::Deploy if entry.is_none() => {
             format!("The release did not change {name}. Repair that service, or the change that broke it")
         }
@@ -418,13 +423,19 @@ pub(super) fn describe_closed_port(reason: &str) -> Option<String> {
 }
 
 /// Parts of the errors of a task whose image could not be pulled.
-const PULL_ERRORS: [&str; 5] = [
+const PULL_ERRORS: [&str; 6] = [
+    "rejected the credentials",
     "cannot be reached",
     "manifest unknown",
     "no matching manifest",
     "No such image",
     "pull access denied",
 ];
+
+fn has_failed_to_pull(failure: &ReleaseFailure) -> bool {
+    let is_about_health = failure.reason.contains("health");
+    !is_about_health && PULL_ERRORS.iter().any(|text| failure.reason.contains(text))
+}
 
 /// Says why a release has failed. It does not quote `failure.reason`, which may have the output of a health check.
 fn describe_reason(tables: &Tables, failure: &ReleaseFailure) -> String {
@@ -447,7 +458,7 @@ fn describe_reason(tables: &Tables, failure: &ReleaseFailure) -> String {
         Some(task) if has_failed(task) => describe_failure(tables, task),
         _ if reason.contains("no suitable node") => "No node could take its task.".to_owned(),
         // A revert removes the tasks of a new service and of a `pre_start` step, so only the reason is left.
-        _ if PULL_ERRORS.iter().any(|text| reason.contains(text)) => "Its image could not be pulled.".to_owned(),
+        _ if has_failed_to_pull(failure) => "Its image could not be pulled.".to_owned(),
         _ => describe_closed_port(reason)
             .or_else(|| describe_quoted_exit(reason))
             .unwrap_or_default(),

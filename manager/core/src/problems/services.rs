@@ -925,12 +925,15 @@ impl AvailabilityRules<'_> {
             .unwrap_or_else(|| format!("New tasks failed. {}", self.describe_last_failure(check.tables)));
         let advice = self.failure_advice(check.tables);
         let fix = if update_state(self.service) == Some(UpdateState::Paused) {
-            match rollbacks::suspected_release(check.tables, self.service, check.now) {
-                Some(suspicion) => format!("{} {advice}", suspicion.fix),
-                None => format!(
-                    "{} {advice}",
-                    service_rollback(check.tables, self.service, "the update")
-                ),
+            let rollback = match rollbacks::suspected_release(check.tables, self.service, check.now) {
+                Some(suspicion) => suspicion.fix,
+                None => service_rollback(check.tables, self.service, "the update"),
+            };
+            // A release whose image could not be fetched has not run yet, so nothing speaks against it.
+            if self.slots.last_failed().is_some_and(remedies::could_not_get_image) {
+                format!("{advice} Or give up the release instead. {rollback}")
+            } else {
+                format!("{rollback} Or keep the release, and repair it instead. {advice}")
             }
         } else {
             format!("{advice} `shoal service update {name}` resumes the rollback.")
