@@ -35,6 +35,7 @@ pub(crate) fn node() -> Node {
             leased_until: Timestamp::default(),
             pressure: Default::default(),
             departure: None,
+            was_shut_down: false,
         },
         manager: None,
         data_path_address: String::new(),

@@ -239,6 +239,9 @@ pub struct NodeStatus {
     /// longer counts as [shutting down](Self::is_shutting_down), and `Restart` stands for any announced absence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub departure: Option<Departure>,
+    /// The last announcement was that of a shutdown. It means nothing while there is no `departure`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_shut_down: bool,
 }
 
 impl NodeStatus {
@@ -249,6 +252,12 @@ impl NodeStatus {
     #[must_use]
     pub fn is_shutting_down(&self) -> bool {
         self.state == NodeState::Down && self.departure == Some(Departure::Shutdown)
+    }
+
+    /// Returns whether the daemon has announced its own stop, which its containers outlast.
+    #[must_use]
+    pub fn has_stopped_daemon(&self) -> bool {
+        self.departure == Some(Departure::Restart) && !self.was_shut_down
     }
 }
 

@@ -269,6 +269,7 @@ fn node(number: u64) -> Node {
             since: NOW,
             leased_until: NOW,
             departure: None,
+            was_shut_down: false,
             pressure: Default::default(),
         },
         manager: None,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_proto::model::{Problem, ProblemSubject, Route, Rule, ServiceSpec, Severity, SubjectKind};
+use shoal_proto::model::{NodeId, Problem, ProblemSubject, Route, Rule, ServiceSpec, Severity, SubjectKind};
 
 use crate::predicates::host_words;
 use crate::store::Tables;
@@ -49,10 +49,19 @@ pub(crate) fn with_recoveries(tables: &Tables, problem: &Problem, affected: &[Pr
     let services = affected.iter().filter(|subject| subject.kind == SubjectKind::Service);
     let records: Vec<_> = services
         .flat_map(|subject| tables.service_backup_records(&subject.service))
-        .filter(|record| record.home.is_some_and(|home| !is_up(tables, home)))
+        .filter(|record| {
+            record
+                .home
+                .is_some_and(|home| !is_up(tables, home) && !has_stopped_daemon(tables, home))
+        })
         .collect();
     problem.fix += &recovery_advice(tables, &records);
     problem
+}
+
+/// Such a node's containers may still run, and write to their data.
+fn has_stopped_daemon(tables: &Tables, node: NodeId) -> bool {
+    tables.node(node).is_some_and(|node| node.status.has_stopped_daemon())
 }
 
 fn sites(tables: &Tables, subject: &ProblemSubject, root_cause: Rule) -> Vec<ProblemSubject> {

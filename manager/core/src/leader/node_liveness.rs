@@ -34,6 +34,7 @@ impl LeaderState {
         self.pending_state.change(id, |node| {
             let status = &mut node.status;
             status.departure = Some(departure);
+            status.was_shut_down = departure == Departure::Shutdown;
             if departure == Departure::Shutdown {
                 status.state = NodeState::Down;
                 status.since = now;

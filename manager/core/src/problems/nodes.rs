@@ -65,10 +65,12 @@ pub(super) fn unsupervised(tables: &Tables, service: &Service) -> Option<(String
 
 /// Begins the cause of a service that is down because its node has [`departed`].
 pub(super) fn shutdown_cause(node: &Node) -> String {
-    format!(
-        "Its node {} was shut down, or its daemon was stopped.",
-        display_name(node)
-    )
+    let name = display_name(node);
+    if node.status.has_stopped_daemon() {
+        format!("The daemon on its node {name} was stopped, and has not returned.")
+    } else {
+        format!("Its node {name} was shut down.")
+    }
 }
 
 /// Returns the problem of a service whose message has already said that the node was shut down.

@@ -10,8 +10,8 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    HealthReport, NodeId, RevisionState, Rule, RunEnd, RunOutcome, Service, ServiceId, ServiceMode, Severity, Stage,
-    Task, TaskReason, TaskState, Timestamp, UpdateState, Workload,
+    HealthReport, Node, NodeId, RevisionState, Rule, RunEnd, RunOutcome, Service, ServiceId, ServiceMode, Severity,
+    Stage, Task, TaskReason, TaskState, Timestamp, UpdateState, Workload,
 };
 use shoal_syntax::human::counted;
 use shoal_syntax::label::SCHEDULE_CONCURRENCY;
@@ -267,21 +267,39 @@ fn relate_to_loss(tables: &Tables, finding: &mut Finding, loss: Option<Key>) {
     match departed {
         Some(node) if finding.problem.rule == Rule::NoRunningTask => {
             let name = display_name(node);
+            finding.shared = Some(SharedCause::Shutdown(node.id));
+            if node.status.has_stopped_daemon() {
+                return describe_stopped_daemon(finding, node);
+            }
             let cause = std::mem::take(&mut finding.problem.cause);
             let fix = std::mem::take(&mut finding.problem.fix);
-            finding.problem.cause = format!(
-                "{} In the second case, its containers may still run, without supervision.",
-                nodes::shutdown_cause(node)
-            );
+            finding.problem.cause = nodes::shutdown_cause(node);
             finding.problem.fix = format!(
                 "Turn {name} on, or run `systemctl start shoald` there. If the daemon does not start, \
                  `systemctl status shoald` shows why; if the unit is missing, install the package again."
             );
             finding.add_texts(&cause, &fix);
-            finding.shared = Some(SharedCause::Shutdown(node.id));
         }
         Some(_) | None => finding.cause = loss,
     }
+}
+
+/// The service's container has probably outlived the daemon, so this advises nothing that starts it elsewhere without its
+/// latest data.
+fn describe_stopped_daemon(finding: &mut Finding, node: &Node) {
+    let name = display_name(node);
+    let problem = &mut finding.problem;
+    let service = &problem.subject.name;
+    problem.title = format!("Service {service} is not supervised, because the daemon on {name} has stopped");
+    problem.cause = format!(
+        "{} Unless the host has gone down since, its containers still run, but nothing restarts them.",
+        nodes::shutdown_cause(node)
+    );
+    problem.fix = format!(
+        "Run `systemctl start shoald` on {name}. If the daemon does not start, `shoald --validate` shows an error in its \
+         configuration, and `systemctl status shoald` any other; if the unit is missing, install the package again. If the \
+         host is off, turn it on. Only if it is lost, follow `shoal explain {service}`."
+    );
 }
 
 /// Reports a service that would lack tasks after the loss of one node.

@@ -86,6 +86,7 @@ pub(crate) fn new_node(id: NodeId, role: Role, availability: Availability, now: 
             since: now,
             leased_until: Timestamp::default(),
             departure: None,
+            was_shut_down: false,
             pressure: Default::default(),
         },
         manager: None,

@@ -250,6 +250,7 @@ impl Fixture {
                 ..NodeDescription::default()
             },
             status: NodeStatus {
+                was_shut_down: false,
                 state,
                 message: String::new(),
                 address: words.get("address").unwrap_or_default().to_owned(),

@@ -27,6 +27,7 @@ fn node(n: u128, state: NodeState) -> Node {
             since: Timestamp(0),
             leased_until: Timestamp(0),
             departure: None,
+            was_shut_down: false,
             pressure: Default::default(),
         },
         manager: None,

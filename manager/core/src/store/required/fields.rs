@@ -41,7 +41,7 @@ checked_fields! {
         hostname, platform, resources, generic, engine_version, format_version, engine_labels, plugins, tunnel_keys,
         certificate, routes, csi, bridge_capacity, peer_address
     }
-    NodeStatus { state, message, address, since, leased_until, pressure, departure }
+    NodeStatus { state, message, address, since, leased_until, pressure, departure, was_shut_down }
     NodePressure { cpu, memory, disk, disk_space }
     NodeCertificate { issuer, trusted, since }
     ManagerStatus { raft_id, address }

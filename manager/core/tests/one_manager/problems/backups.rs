@@ -247,6 +247,26 @@ fn the_message_for_a_host_that_was_shut_down_has_the_recovery_of_each_database()
 }
 
 #[test]
+fn the_message_for_a_stopped_daemon_offers_no_restore() {
+    let mut swarm = with_default_backups();
+    swarm.create(with_volume(on_worker(in_stack("bank", "db", service("db", 1)))));
+    swarm.wait(5);
+    for _ in 0..2 {
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    }
+    swarm.host.input(Input::Departure {
+        node: worker(),
+        session: WORKER_SESSION,
+        departure: Departure::Restart,
+    });
+    swarm.is_worker_up = false;
+    swarm.wait(400);
+    swarm.assert_outage("The daemon on its node two was stopped");
+    let fix = &swarm.list(ActorKind::Host, None)[0].problem.fix;
+    assert!(fix.contains("shoald --validate") && !fix.contains("restore"), "{fix}");
+}
+
+#[test]
 fn a_backup_that_hangs_names_its_command() {
     let mut swarm = with_own_repository("* * * * *");
     end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
