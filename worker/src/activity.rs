@@ -1,10 +1,10 @@
-//! Samples what the tasks of a failing site are doing: their CPU use, the servers for which they wait, and the errors
-//! that they log. The leader selects the tasks, and no timer runs while it selects none.
+//! Samples what the tasks of a failing site are doing: their CPU use, the servers for which they wait, the errors that
+//! they log, and the state of their mounts. The leader selects the tasks, and no timer runs while it selects none.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use shoal_engine::{ContainerUsage, Engine};
+use shoal_engine::{ContainerUsage, Engine, RunState};
 use shoal_network::WaitObserver;
 use shoal_proto::model::{AssignmentSet, LoggedError, PeerWait, TaskActivity, TaskId, TaskLoad, TaskState};
 use shoal_spawn::spawn_blocking;
@@ -17,6 +17,7 @@ use crate::limits::{
     LOGGED_ERROR_PERIOD,
 };
 use crate::logged_errors::ErrorWatch;
+use crate::mount_faults::MountWatch;
 
 /// Runs until the future is dropped.
 pub(crate) async fn sample_activity(
@@ -69,12 +70,18 @@ async fn sample(
         .await
         .inspect_err(|error| tracing::debug!(%error, "failed to sample the tasks of a failing site"))
         .unwrap_or_default();
+    let engine = engine.clone();
     let extend_windows = move || {
         let mut windows = BTreeMap::new();
         for container in &containers {
             let task = task_of(container.record.key);
             let mut window = previous.remove(&task).unwrap_or_default();
             window.observe(container);
+            if let Ok(view) = engine.inspect(&container.record.id)
+                && let RunState::Running { pid, .. } = view.state
+            {
+                window.mounts.poll(&container.record, pid);
+            }
             windows.insert(task, window);
         }
         windows
@@ -90,6 +97,7 @@ struct Window {
     errors: ErrorWatch,
     logged_error: Option<LoggedError>,
     log_read_at: Option<Instant>,
+    mounts: MountWatch,
 }
 
 struct Sample {
@@ -141,6 +149,7 @@ impl Window {
             load: self.load()?,
             wait: self.main_wait(),
             logged_error: self.logged_error,
+            mount_fault: self.mounts.fault().cloned(),
         })
     }
 

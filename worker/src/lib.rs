@@ -23,6 +23,7 @@ mod limits;
 mod load;
 mod log_archive;
 mod logged_errors;
+mod mount_faults;
 mod moves;
 mod peer_images;
 mod proxy;

@@ -272,6 +272,13 @@ pub(crate) const ROUTINE_ERROR_MINUTES: [u64; 2] = [3, 2];
 /// How often the log of a failing site's task is searched.
 pub(crate) const LOGGED_ERROR_PERIOD: Duration = Duration::from_secs(5);
 
+/// How often the mounts of a failing site's task are checked. A mount hangs if its check takes this long.
+pub(crate) const MOUNT_CHECK_PERIOD: Duration = Duration::from_secs(5);
+/// The threads of these checks, including those that still hang after their task is no longer sampled.
+pub(crate) const MOUNT_CHECKS_MAX: usize = 2 * ACTIVITY_TASKS_MAX;
+/// A file system is full if it has less than this and less than 1% free.
+pub(crate) const MOUNT_FULL_BYTES: u64 = 1 << 20;
+
 /// How often the counts of a canary are reported.
 pub(crate) const CANARY_PERIOD: Duration = Duration::from_millis(250);
 

@@ -38,6 +38,7 @@ mod services;
 mod shared_causes;
 mod sign_in;
 mod site_logs;
+mod site_mounts;
 mod slots;
 mod spec_changes;
 mod swarm;

@@ -16,6 +16,34 @@ pub struct TaskActivity {
     /// The error that the task keeps logging.
     #[serde(default)]
     pub logged_error: Option<LoggedError>,
+    #[serde(default)]
+    pub mount_fault: Option<MountFault>,
+}
+
+/// What is wrong with one of a task's mounts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MountFault {
+    /// The path in the container.
+    pub target: String,
+    pub kind: MountFaultKind,
+}
+
+/// A name from a newer release decodes as `Unknown`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MountFaultKind {
+    Full,
+    NoInodes,
+    /// The mount should be writable, but its file system is not.
+    ReadOnly,
+    /// It hangs, or returns I/O errors.
+    Unavailable,
+    /// The host has another directory at the mount's source.
+    Replaced,
+    /// The host has nothing at the mount's source.
+    Removed,
+    #[serde(other)]
+    Unknown,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -214,7 +214,7 @@ fn notes(tables: &Tables, service: &Service, completed: u64, now: Timestamp) -> 
         .service_tasks(service.id)
         .filter(|task| task.desired == TaskState::Ready);
     if let Some(task) = waiting.find(|task| task.failures > 1) {
-        notes.extend(advice::for_damaged_files(tables, &task.service_name, task.slot));
+        notes.extend(advice::for_failing_slot(tables, task));
     }
     if let Some(note) = update_note(tables, service) {
         notes.push(note);

@@ -138,6 +138,11 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
         truncate_text(&mut finding.task);
     }
     report.task_activity.truncate(HEALTH_ENTRIES_MAX);
+    for activity in &mut report.task_activity {
+        if let Some(fault) = &mut activity.mount_fault {
+            truncate_text(&mut fault.target);
+        }
+    }
     if let Some(failure) = &mut report.shipping_failure {
         truncate_container_name(&mut failure.workload);
         truncate_text(&mut failure.reason);

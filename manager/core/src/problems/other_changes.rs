@@ -17,11 +17,14 @@ use crate::volumes::records;
 
 /// Returns the cause and the fix for such a change shortly before `since`.
 pub(super) fn change_before(tables: &Tables, service: &Service, since: Timestamp) -> Option<(String, String)> {
+    change_besides_restart(tables, service, since).or_else(|| describe_restart(service, since))
+}
+
+pub(super) fn change_besides_restart(tables: &Tables, service: &Service, since: Timestamp) -> Option<(String, String)> {
     let mut live = tables.service_tasks(service.id).filter(|task| is_live(task));
     describe_restore(tables, service, since)
         .or_else(|| describe_scaling(service, since))
         .or_else(|| live.find_map(|task| describe_move(tables, service, task, since)))
-        .or_else(|| describe_restart(service, since))
 }
 
 pub(super) fn is_shortly_before(change: Timestamp, since: Timestamp) -> bool {

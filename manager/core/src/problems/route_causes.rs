@@ -2,7 +2,9 @@
 //!
 //! A recent change is only a suspect. Its advice is added to the advice for the symptom, and never replaces it.
 
-use shoal_proto::model::{Condition, ProbeFault, Problem, Rule, Service, Severity, TaskState, Timestamp, Workload};
+use shoal_proto::model::{
+    Condition, LoggedError, ProbeFault, Problem, Rule, Service, Severity, TaskState, Timestamp, Workload,
+};
 use shoal_syntax::label::ROUTE_TIMEOUT;
 
 use super::check::{AVAILABILITY, Check, Observations, Suspect, family, sentence};
@@ -10,7 +12,7 @@ use super::dependencies::{
     Dependencies, needed_in_stack, removed_dependency, removed_external, servers_in_stack, without_tasks,
 };
 use super::disks;
-use super::other_changes::{change_before, replaced_container};
+use super::other_changes::{change_before, change_besides_restart, replaced_container};
 use super::probes::FailingProbe;
 use super::reverts::incomplete_revert;
 use super::rollbacks::{
@@ -24,7 +26,8 @@ use super::server_changes::{
     ambiguous_server, competing_client, readdressed_server, recreated_server, restarted_server,
 };
 use super::sign_in::{sign_in_release, sign_in_suspicion};
-use super::site_logs::logged_cause;
+use super::site_logs::{logged_cause, rules_out_restart};
+use super::site_mounts::mount_cause;
 use super::slots::Slots;
 use super::task_fixes::{for_slow_stop, restart_command};
 use super::wait_advice::{Activity, activity};
@@ -117,8 +120,7 @@ pub(super) fn likely_cause(
         } else if let Some(ProbeFault::Status(status @ (403 | 404))) = fault
             && !has_rollback
         {
-            let files = logged_cause(check, service, &[]).or_else(|| mounted_files(tables, service, status));
-            leads.extend(files.or_else(|| replaced_container(tables, service, onset)));
+            leads.extend(missing_files(check, service, status, onset));
         }
         leads.push((String::new(), advice));
     } else {
@@ -132,18 +134,19 @@ pub(super) fn likely_cause(
         } else if may_blame_change && !lacks_server && !has_rollback {
             leads.extend(change_nearby(tables, service, dependencies, since, onset));
         }
+        let mut evidence = Evidence::default();
+        // The waits and the errors of a site whose server is absent add nothing.
+        if !lacks_server {
+            evidence = Evidence::of(check, service, url, activity, fault, (!has_rollback).then_some(onset));
+        }
         // A release often moves its tasks too.
         if leads.is_empty() {
-            leads.extend(change_or_restart(tables, service, dependencies, onset));
+            leads.extend(lesser_suspect(tables, service, dependencies, fault, onset, &evidence));
         }
-        if leads.is_empty() && matches!(fault, Some(ProbeFault::Status(_))) {
-            leads.extend(replaced_container(tables, service, onset));
+        if evidence.leads.is_empty() {
+            add_guesses(&mut leads, tables, service, url, dependencies, fault);
         }
-        // The waits and the errors of a site whose server is absent add nothing.
-        match observed_cause(check, service, url, activity, fault) {
-            Some(lead) if !lacks_server => leads.push(lead),
-            Some(_) | None => add_guesses(&mut leads, tables, service, url, dependencies, fault),
-        }
+        leads.extend(evidence.leads);
     }
     leads.extend(release);
     join(leads)
@@ -156,24 +159,74 @@ fn join(leads: Vec<(String, String)>) -> (String, String) {
     (causes.join(" "), fixes.join(" "))
 }
 
-/// Returns the cause and the fix that follow from what the nodes see of the site's tasks and those of its servers.
-fn observed_cause(
-    check: &Check<'_>,
+/// What the nodes see of the site's tasks and those of its servers.
+#[derive(Default)]
+struct Evidence {
+    /// The causes and their fixes.
+    leads: Vec<(String, String)>,
+    rules_out_restart: bool,
+}
+
+impl Evidence {
+    /// `onset` is as for [`logged_cause`].
+    fn of(
+        check: &Check<'_>,
+        service: &Service,
+        url: &str,
+        activity: Activity,
+        fault: Option<ProbeFault>,
+        onset: Option<Timestamp>,
+    ) -> Self {
+        let servers = servers_in_stack(check.tables, service);
+        let mut leads = Vec::from_iter(mount_cause(check, service, &servers));
+        let has_mount_fault = !leads.is_empty();
+        match activity {
+            Activity::Waiting(cause, fix) => leads.push((cause, fix)),
+            Activity::Busy if fault == Some(ProbeFault::Timeout) => leads.push(for_busy_site(service, url)),
+            Activity::Paused(..) | Activity::Busy | Activity::Unknown => {}
+        }
+        let logged = logged_cause(check, service, &servers, onset);
+        let error = logged.as_ref().map(|logged| logged.error);
+        let repeats_mount_fault =
+            has_mount_fault && matches!(error, Some(LoggedError::NoSpace | LoggedError::ReadOnlyFiles));
+        if let Some(logged) = logged
+            && !repeats_mount_fault
+        {
+            leads.push((logged.cause, logged.fix));
+        }
+        Self {
+            leads,
+            rules_out_restart: has_mount_fault || error.is_some_and(rules_out_restart),
+        }
+    }
+}
+
+/// Returns a recent change that is blamed only if no release is.
+fn lesser_suspect(
+    tables: &Tables,
     service: &Service,
-    url: &str,
-    activity: Activity,
+    dependencies: &Dependencies<'_>,
     fault: Option<ProbeFault>,
+    onset: Timestamp,
+    evidence: &Evidence,
 ) -> Option<(String, String)> {
-    let logged = logged_cause(check, service, &servers_in_stack(check.tables, service));
-    let (cause, fix) = match activity {
-        Activity::Waiting(cause, fix) => (cause, fix),
-        Activity::Busy if fault == Some(ProbeFault::Timeout) => for_busy_site(service, url),
-        Activity::Paused(..) | Activity::Busy | Activity::Unknown => return logged,
-    };
-    Some(match logged {
-        Some((logged_cause, logged_fix)) => (format!("{cause} {logged_cause}"), format!("{fix} {logged_fix}")),
-        None => (cause, fix),
-    })
+    if evidence.rules_out_restart {
+        let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
+        return services.find_map(|service| change_besides_restart(tables, service, onset));
+    }
+    let change = change_or_restart(tables, service, dependencies, onset);
+    if change.is_none() && matches!(fault, Some(ProbeFault::Status(_))) {
+        return replaced_container(tables, service, onset);
+    }
+    change
+}
+
+/// Returns the cause and the fix for a probe that gets status 403 or 404.
+fn missing_files(check: &Check<'_>, service: &Service, status: u16, onset: Timestamp) -> Option<(String, String)> {
+    mount_cause(check, service, &[])
+        .or_else(|| logged_cause(check, service, &[], Some(onset)).map(|logged| (logged.cause, logged.fix)))
+        .or_else(|| mounted_files(check.tables, service, status))
+        .or_else(|| replaced_container(check.tables, service, onset))
 }
 
 /// Adds the general advice for the kind of failure, and names a sign-in service that may be at fault.

@@ -108,9 +108,7 @@ pub(super) fn mounted_files(tables: &Tables, service: &Service, status: u16) -> 
         Some(node) if nodes.len() == 1 => node_name(tables, *node),
         Some(_) | None => "each of its nodes".to_owned(),
     };
-    let mut cause = format!(
-        "Its files may be missing from {paths}, which it mounts from the host. Or the task may still have a directory that was replaced."
-    );
+    let mut cause = format!("Its files may be missing from {paths}, which it mounts from the host.");
     let mut fix = format!("On {place}, check that they are there, and put them back if not. Then restart the site.");
     if status == FORBIDDEN {
         cause += " Or its user lacks the permission to read them.";
@@ -192,7 +190,7 @@ pub(super) fn for_symptom(
         let mut in_stack = needed_in_stack(tables, service, dependencies)
             .into_iter()
             .chain([service]);
-        if let Some(remedy) = in_stack.find_map(|other| for_damaged_files(tables, &other.spec.name, 1)) {
+        if let Some(remedy) = in_stack.find_map(|other| for_damaged_files(tables, &other.spec.name, 1, None)) {
             fix = format!("{fix} {}", sentence(&remedy));
         }
     }

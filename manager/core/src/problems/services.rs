@@ -42,7 +42,7 @@ use crate::reconcile::job;
 use crate::reconcile::readiness::has_closed_route;
 use crate::reconcile::restart_policy::is_finished;
 use crate::store::{Slot, Tables};
-use crate::volumes::advice::for_damaged_files;
+use crate::volumes::advice::for_failing_slot;
 use crate::volumes::backed_up::switch_of;
 
 /// Returns the end of a scheduled job's last finished run, if its history has one.
@@ -592,10 +592,7 @@ impl AvailabilityRules<'_> {
         let service = self.service;
         let servers = self.dependencies.servers_of(service);
         let mut advice = task_fixes::for_failed(tables, &service.spec, task, &servers);
-        let further = [
-            remedies::more_processes(&service.spec),
-            for_damaged_files(tables, &task.service_name, task.slot),
-        ];
+        let further = [remedies::more_processes(&service.spec), for_failing_slot(tables, task)];
         for remedy in further.into_iter().flatten() {
             advice = format!("{advice} {}", sentence(&remedy));
         }

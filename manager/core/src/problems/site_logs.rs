@@ -1,6 +1,6 @@
 //! Gives the cause and the fix for a failing site whose tasks, or whose servers' tasks, keep logging a known error.
 
-use shoal_proto::model::{LoggedError, Service};
+use shoal_proto::model::{LoggedError, Service, Timestamp};
 
 use super::check::{Check, sentence};
 use super::task_fixes::{logs_command, restart_command};
@@ -21,8 +21,21 @@ struct Logged<'a> {
     error: LoggedError,
 }
 
-/// Returns the cause and the fix. `servers` are services of the site's own stack, whose viewers may learn their state.
-pub(super) fn logged_cause(check: &Check<'_>, site: &Service, servers: &[&Service]) -> Option<(String, String)> {
+/// An error that explains a site's failure.
+pub(super) struct LoggedCause {
+    pub(super) error: LoggedError,
+    pub(super) cause: String,
+    pub(super) fix: String,
+}
+
+/// `servers` are services of the site's own stack, whose viewers may learn their state. `onset` is when the site began to
+/// fail. It is `None` if a release is blamed, whose rollback costs less than a restore.
+pub(super) fn logged_cause(
+    check: &Check<'_>,
+    site: &Service,
+    servers: &[&Service],
+    onset: Option<Timestamp>,
+) -> Option<LoggedCause> {
     let of_site = logged_by(check, site);
     // A database passes its errors on to its clients, so one that both log comes from the server.
     let of_server = servers
@@ -44,15 +57,17 @@ pub(super) fn logged_cause(check: &Check<'_>, site: &Service, servers: &[&Servic
         sentence(&remedy),
         logs_command(&link.service.spec.name)
     );
-    if may_lack_data(error) {
+    if may_lack_data(error) && onset.is_some() {
         // If a server logs the error, another server's backup is of no use.
         let owners = match of_server {
             Some(logged) => vec![logged.link.service],
             None => [servers, &[site]].concat(),
         };
+        // Only the server itself can tell that its data is at fault.
+        let damaged_since = of_server.and(onset);
         let mut restores = owners
             .iter()
-            .filter_map(|owner| for_damaged_files(check.tables, &owner.spec.name, 1));
+            .filter_map(|owner| for_damaged_files(check.tables, &owner.spec.name, 1, damaged_since));
         if let Some(restore) = restores.next() {
             fix = format!("{fix} {}", sentence(&restore));
         }
@@ -61,7 +76,20 @@ pub(super) fn logged_cause(check: &Check<'_>, site: &Service, servers: &[&Servic
     if !fix.contains(&restart) {
         fix += &format!(" If the site still fails after the repair, restart it with {restart}.");
     }
-    Some((cause, fix))
+    Some(LoggedCause { error, cause, fix })
+}
+
+/// Returns whether a new container or a lost connection cannot be behind the error, so that a recent restart is no suspect.
+pub(super) fn rules_out_restart(error: LoggedError) -> bool {
+    matches!(
+        error,
+        LoggedError::DamagedData
+            | LoggedError::NoSpace
+            | LoggedError::SharedMemory
+            | LoggedError::SequenceExhausted
+            | LoggedError::DuplicateKey
+            | LoggedError::CacheFull
+    )
 }
 
 fn logged_by<'a>(check: &Check<'a>, service: &'a Service) -> Option<Logged<'a>> {

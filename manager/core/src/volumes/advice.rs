@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    BackupRecord, Home, NodeId, Service, ServiceMode, ServiceSpec, Task, UpdateOrder, VolumeFault, VolumeRecord,
-    WAIT_FOR_VOLUMES, WaitForVolumes,
+    BackupRecord, Home, LoggedError, NodeId, Service, ServiceMode, ServiceSpec, Task, Timestamp, UpdateOrder,
+    VolumeFault, VolumeRecord, WAIT_FOR_VOLUMES, WaitForVolumes,
 };
 use shoal_syntax::human::counted;
 
@@ -21,8 +21,9 @@ use super::records::{self, host_name, user_name};
 use super::waiting::{chosen_setting, wait_policy};
 use crate::limits::LOSSES_MAX;
 use crate::names::{node_name, utc};
-use crate::store::Tables;
+use crate::predicates::last_logged_error;
 use crate::store::mounts::{data_paths, local_mounts};
+use crate::store::{Slot, Tables};
 
 /// How many slots the advice for a recovery names. `shoal backup status` lists the others.
 const SLOTS_NAMED: usize = 3;
@@ -310,20 +311,46 @@ fn how_to_recover(tables: &Tables, record: &Arc<BackupRecord>) -> Option<String>
     Some(format!(" For {}: {}.", record.subject(), ways.join("; ")))
 }
 
-/// Says where to find a backup, for a slot whose program exits or answers with errors. The latest backup may have the same damage, so
-/// the user must choose.
-pub(crate) fn for_damaged_files(tables: &Tables, service: &str, slot: u64) -> Option<String> {
+/// Says how to restore a slot whose program exits or answers with errors. The latest backup may have the same damage, so
+/// the user must choose, unless the program has been reporting damage since a known time.
+pub(crate) fn for_damaged_files(
+    tables: &Tables,
+    service: &str,
+    slot: u64,
+    damaged_since: Option<Timestamp>,
+) -> Option<String> {
     let stack_of = |name: &str| tables.service_named(name).map(|service| service.spec.stack());
     let records = backup_records_of(tables, service, slot);
     let record = records
         .iter()
         .find(|record| record.backup.is_some() && stack_of(&record.service) == stack_of(service))?;
     let subject = record.subject();
+    if let Some(since) = damaged_since {
+        return Some(format!(
+            "if the log confirms that data is damaged or lost, `shoal backup restore {subject} --at {}` restores the last \
+             backup before the failures, and sets the present files aside, with all that was written after it; if the \
+             damage is older, choose a time from `shoal backup ls {subject}`",
+            utc(since)
+        ));
+    }
     Some(format!(
         "if the logs say that the data of {service} is damaged or missing, choose a time before that from `shoal backup ls {subject}`, and run \
          shoal backup restore {subject} --at TIME, which sets the present files aside, with all that was written \
          after that backup"
     ))
+}
+
+/// Like [`for_damaged_files`], for the slot of a task that keeps failing.
+pub(crate) fn for_failing_slot(tables: &Tables, task: &Task) -> Option<String> {
+    let slot = tables.slot_tasks((task.service, Slot::of(task)));
+    let ended = slot.iter().rev().filter(|task| task.status.state.is_terminal());
+    let damaged = ended.take_while(|task| last_logged_error(task) == Some(LoggedError::DamagedData));
+    // The history is short, so only the problem's record knows when a longer series began.
+    let records = tables.problem_records().filter(|record| record.end.is_none());
+    let own_records = records.filter(|record| record.problem.subject.id == task.service.to_string());
+    let first_exit = damaged.last().map(|task| task.status.timestamp);
+    let damaged_since = first_exit.map(|at| own_records.map(|record| record.problem.since).fold(at, Ord::min));
+    for_damaged_files(tables, &task.service_name, task.slot, damaged_since)
 }
 
 /// Like [`remedy`], for the slot that uses a volume.

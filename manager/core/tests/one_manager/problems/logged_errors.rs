@@ -1,12 +1,13 @@
 //! The alert of a failing site or task names the known error in its log.
 
 use shoal_proto::model::{
-    HealthReport, LoggedError, ProbeFault, ProbeFinding, Problem, TaskActivity, TaskExit, TaskLoad, TaskState,
-    TaskStatus, Timestamp, Ulimit,
+    ControlRequest, HealthReport, LoggedError, MountFault, MountFaultKind, NetworkSpec, ProbeFault, ProbeFinding,
+    Problem, TaskActivity, TaskExit, TaskLoad, TaskState, TaskStatus, Timestamp, Ulimit,
 };
 
 use super::advice::probed;
 use super::incidents::with_volume;
+use super::surroundings::attached;
 use super::waits::{observed, send, task};
 use super::{SITE, Swarm, in_stack, on_manager, service};
 
@@ -22,13 +23,24 @@ pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
     }
 }
 
-/// Fails a site's probe until the problem is announced. The node reports a log only once it is asked to.
 fn fail_with(logs: &[(&str, LoggedError)]) -> Problem {
+    fail_after(|_| {}, logs, None)
+}
+
+/// Fails a site's probe until the problem is announced. The node reports a log only once it is asked to.
+fn fail_after(change: fn(&mut Swarm), logs: &[(&str, LoggedError)], mount_fault: Option<&MountFault>) -> Problem {
     let mut swarm = Swarm::new();
     swarm.create(with_volume(on_manager(in_stack("bank", "db", service("db", 1)))));
-    swarm.create(with_volume(on_manager(in_stack("shop", "db", service("db", 1)))));
-    swarm.create(probed(on_manager(in_stack("shop", "web", service("web", 1)))));
+    let spec = Box::new(NetworkSpec {
+        name: "net".to_owned(),
+        ..NetworkSpec::default()
+    });
+    swarm.host.request(ControlRequest::CreateNetwork { spec }).unwrap();
+    let in_shop = |name| attached(name, on_manager(in_stack("shop", name, service(name, 1))));
+    swarm.create(with_volume(in_shop("db")));
+    swarm.create(probed(in_shop("web")));
     swarm.wait(1000);
+    change(&mut swarm);
     for _ in 0..80 {
         let mut report = HealthReport::default();
         report.route_probes.push(ProbeFinding {
@@ -39,6 +51,7 @@ fn fail_with(logs: &[(&str, LoggedError)]) -> Problem {
         });
         for (name, error) in logs.iter().filter(|(name, _)| observed(&swarm).contains(name)) {
             report.task_activity.push(TaskActivity {
+                mount_fault: mount_fault.cloned(),
                 task: task(&swarm, name).id,
                 load: TaskLoad::Idle,
                 wait: None,
@@ -90,6 +103,44 @@ fn the_fix_concerns_the_service_at_which_the_error_arises() {
         let problem = fail_with(errors);
         assert!(problem.cause.contains(cause), "{problem:?}");
         assert_eq!(problem.fix.split('`').nth(1), Some(command), "{problem:?}");
+    }
+}
+
+#[test]
+fn a_faulty_mount_is_named_in_place_of_the_error_that_it_causes() {
+    for (kind, cause, command) in [
+        (
+            MountFaultKind::NoInodes,
+            "without free inodes",
+            "du -x -d 1 --inodes /data",
+        ),
+        (
+            MountFaultKind::Replaced,
+            "replaced on the host",
+            "service update --force shop_db",
+        ),
+        (MountFaultKind::Unknown, "reports a full disk", "df -h"),
+    ] {
+        let target = "/data".to_owned();
+        let fault = MountFault { target, kind };
+        let problem = fail_after(|_| {}, &[("shop_db", LoggedError::NoSpace)], Some(&fault));
+        assert!(problem.cause.contains(cause), "{problem:?}");
+        assert_eq!(problem.cause.contains("reports"), kind == MountFaultKind::Unknown);
+        assert!(problem.fix.split('`').nth(1).unwrap().ends_with(command), "{problem:?}");
+    }
+}
+
+#[test]
+fn a_restart_is_no_suspect_for_damaged_data() {
+    let restart: fn(&mut Swarm) = |swarm| {
+        swarm.crashing_image = Some("db");
+        swarm.wait(1);
+        swarm.crashing_image = None;
+        swarm.wait(20);
+    };
+    for (error, is_suspect) in [(LoggedError::ClosedConnection, true), (LoggedError::DamagedData, false)] {
+        let problem = fail_after(restart, &[("shop_db", error)], None);
+        assert_eq!(problem.cause.contains("was restarted"), is_suspect, "{problem:?}");
     }
 }
 

@@ -1,0 +1,93 @@
+//! Gives the cause and the fix for a failing site whose tasks, or whose servers' tasks, have a faulty mount.
+
+use shoal_proto::model::{MountFault, MountFaultKind, MountKind, Service};
+
+use super::check::Check;
+use super::task_fixes::{is_safe_to_paste, logs_command, restart_command};
+use super::waits::{Link, reported_tasks};
+use crate::names::{node_name, task_name};
+use crate::store::Tables;
+
+/// `servers` are services of the site's own stack, whose viewers may learn their state.
+pub(super) fn mount_cause(check: &Check<'_>, site: &Service, servers: &[&Service]) -> Option<(String, String)> {
+    let services = std::iter::once(site).chain(servers.iter().copied());
+    let mut links = services.flat_map(|service| reported_tasks(check.tables, check.observed, service));
+    links.find_map(|link| describe(check.tables, link, link.activity.mount_fault.as_ref()?))
+}
+
+fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<(String, String)> {
+    let name = &link.service.spec.name;
+    let node = node_name(tables, link.task.node?);
+    let mounts = &link.task.spec.container.mounts;
+    let kind = mounts
+        .iter()
+        .find(|mount| mount.target == fault.target)
+        .map(|mount| &mount.kind);
+    let is_tmpfs = matches!(kind, Some(MountKind::Tmpfs { .. }));
+    let source = match kind {
+        Some(MountKind::Bind { source, .. }) => source.clone(),
+        Some(MountKind::Volume { source, .. }) if !source.is_empty() => format!("volume {source}"),
+        Some(MountKind::Tmpfs { .. }) => "a tmpfs".to_owned(),
+        Some(MountKind::Volume { .. } | MountKind::Cluster { .. } | MountKind::Image { .. }) | None => {
+            "a volume".to_owned()
+        }
+    };
+    let restart = restart_command(name);
+    let (state, repair) = match fault.kind {
+        MountFaultKind::Full | MountFaultKind::NoInodes if is_tmpfs => (
+            "is full",
+            format!("Empty it with {restart}, which loses its files. To keep it from filling up again, enlarge it."),
+        ),
+        MountFaultKind::Full => (
+            "is on a full file system",
+            format!(
+                "Delete or move files there, or enlarge that disk.{}",
+                usage_command(name, fault, "-h")
+            ),
+        ),
+        MountFaultKind::NoInodes => (
+            "is on a file system without free inodes, so no file can be created",
+            format!(
+                "Delete files there, or move it to a file system with more inodes.{}",
+                usage_command(name, fault, "--inodes")
+            ),
+        ),
+        MountFaultKind::ReadOnly => (
+            "has become read-only",
+            format!(
+                "Look for disk errors with `dmesg` on {node}, and mount that disk writable again. Then run {restart}."
+            ),
+        ),
+        MountFaultKind::Unavailable => (
+            "hangs or gives I/O errors",
+            format!("Repair that disk or file server, and mount it on {node} again if necessary. Then run {restart}."),
+        ),
+        MountFaultKind::Replaced => (
+            "is a directory that has since been replaced on the host",
+            format!("Give it the new directory with {restart}."),
+        ),
+        MountFaultKind::Removed => (
+            "is a directory that has since been deleted or renamed on the host",
+            format!("Put {source} back on {node}, and then run {restart}."),
+        ),
+        MountFaultKind::Unknown => return None,
+    };
+    let cause = format!(
+        "Task {} on {node} mounts {source} at {}, which {state}.",
+        task_name(link.task),
+        fault.target
+    );
+    let fix = format!("{repair} If the site still fails, read {}.", logs_command(name));
+    Some((cause, fix))
+}
+
+/// Returns a sentence that begins with a space. It is empty if the path cannot be pasted.
+fn usage_command(service: &str, fault: &MountFault, unit: &str) -> String {
+    let target = &fault.target;
+    if !is_safe_to_paste(target) || target.contains(' ') {
+        return String::new();
+    }
+    format!(
+        " `shoal service exec {service} du -x -d 1 {unit} {target}` shows where they are, if the image has that du."
+    )
+}

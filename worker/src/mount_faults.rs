@@ -1,0 +1,184 @@
+//! Checks the mounts of a task whose site fails: whether each has room, answers, and still is what the host has at its
+//! path.
+//!
+//! A network share can block a system call for ever, so each check has its own thread, which nothing waits for.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Instant;
+
+use rustix::fs::{StatVfs, StatVfsMountFlags, statvfs};
+use shoal_engine::{ContainerRecord, MountPoint};
+use shoal_proto::model::{MountFault, MountFaultKind};
+use tokio::sync::Semaphore;
+
+use crate::limits::{MOUNT_CHECK_PERIOD, MOUNT_CHECKS_MAX, MOUNT_FULL_BYTES};
+
+/// The daemon may mount something else in place of these paths of the host, or their contents differ between namespaces.
+const SPECIAL_SOURCES: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/var/lib/docker", "/var/run"];
+
+static CHECKS: Semaphore = Semaphore::const_new(MOUNT_CHECKS_MAX);
+
+/// Repeats the check of one container's mounts.
+#[derive(Default)]
+pub(crate) struct MountWatch {
+    check: Option<Check>,
+    fault: Option<MountFault>,
+}
+
+struct Check {
+    began: Instant,
+    thread: JoinHandle<()>,
+    /// The result once the thread has finished. Until then, it blames the mount that is being checked.
+    result: Arc<Mutex<Option<MountFault>>>,
+}
+
+impl MountWatch {
+    pub(crate) fn fault(&self) -> Option<&MountFault> {
+        self.fault.as_ref()
+    }
+
+    /// Takes the result of the last check, and starts another if one is due. `pid` is the container's main process.
+    pub(crate) fn poll(&mut self, record: &Arc<ContainerRecord>, pid: i32) {
+        if let Some(check) = &self.check {
+            let is_finished = check.thread.is_finished();
+            let is_due = check.began.elapsed() >= MOUNT_CHECK_PERIOD;
+            if is_finished || is_due {
+                self.fault
+                    .clone_from(&check.result.lock().unwrap_or_else(PoisonError::into_inner));
+            }
+            if !is_finished || !is_due {
+                return;
+            }
+        }
+        if !record.mounts.is_empty() {
+            self.check = Check::start(Arc::clone(record), PathBuf::from(format!("/proc/{pid}/root")));
+        }
+    }
+}
+
+impl Check {
+    /// Returns `None` if too many checks hang, or no thread can be started. The result only adds to a diagnosis.
+    fn start(record: Arc<ContainerRecord>, root: PathBuf) -> Option<Self> {
+        let permit = CHECKS.try_acquire().ok()?;
+        let result = Arc::new(Mutex::new(None));
+        let shared = Arc::clone(&result);
+        let run = move || {
+            let _permit = permit;
+            let publish = |fault| *shared.lock().unwrap_or_else(PoisonError::into_inner) = fault;
+            for mount in &record.mounts {
+                let with_target = |kind| MountFault {
+                    target: mount.target.clone(),
+                    kind,
+                };
+                publish(Some(with_target(MountFaultKind::Unavailable)));
+                if let Some(kind) = fault_of(mount, &root) {
+                    return publish(Some(with_target(kind)));
+                }
+            }
+            publish(None);
+        };
+        let thread = thread::Builder::new().name("mount-check".to_owned()).spawn(run).ok()?;
+        Some(Self {
+            began: Instant::now(),
+            thread,
+            result,
+        })
+    }
+}
+
+/// `root` is the container's root directory. Blocks.
+fn fault_of(mount: &MountPoint, root: &Path) -> Option<MountFaultKind> {
+    let mounted = root.join(mount.target.trim_start_matches('/'));
+    let space = match statvfs(&mounted) {
+        Ok(space) => space,
+        Err(
+            rustix::io::Errno::IO | rustix::io::Errno::STALE | rustix::io::Errno::NOTCONN | rustix::io::Errno::HOSTDOWN,
+        ) => {
+            return Some(MountFaultKind::Unavailable);
+        }
+        // The container may have exited.
+        Err(_) => return None,
+    };
+    if mount.writable
+        && let Some(fault) = obstacle_to_writes(&space)
+    {
+        return Some(fault);
+    }
+    let is_special = SPECIAL_SOURCES.iter().any(|path| mount.source.starts_with(path));
+    if mount.kind != "bind" || is_special {
+        return None;
+    }
+    compare_with_host(&mounted, &mount.source)
+}
+
+fn obstacle_to_writes(space: &StatVfs) -> Option<MountFaultKind> {
+    let total = space.f_blocks.saturating_mul(space.f_frsize);
+    let available = space.f_bavail.saturating_mul(space.f_frsize);
+    if space.f_flag.contains(StatVfsMountFlags::RDONLY) {
+        Some(MountFaultKind::ReadOnly)
+    } else if available < MOUNT_FULL_BYTES.min(total / 100) {
+        Some(MountFaultKind::Full)
+    } else if space.f_files > 0 && space.f_favail == 0 {
+        Some(MountFaultKind::NoInodes)
+    } else {
+        None
+    }
+}
+
+/// Ignores a single file, because every editor replaces one, and the task's copy remains usable.
+fn compare_with_host(mounted: &Path, source: &Path) -> Option<MountFaultKind> {
+    let mounted = fs::metadata(mounted).ok().filter(fs::Metadata::is_dir)?;
+    match fs::metadata(source) {
+        Ok(current) if (current.dev(), current.ino()) == (mounted.dev(), mounted.ino()) => None,
+        Ok(_) => Some(MountFaultKind::Replaced),
+        Err(error) if error.kind() == ErrorKind::NotFound => Some(MountFaultKind::Removed),
+        Err(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_is_compared_with_the_host_but_a_file_is_not() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        for directory in ["old", "new"] {
+            fs::create_dir(path(directory)).unwrap();
+            fs::write(path(directory).join("file"), "").unwrap();
+        }
+        for (mounted, source, expected) in [
+            ("old", "old", None),
+            ("old", "new", Some(MountFaultKind::Replaced)),
+            ("old", "gone", Some(MountFaultKind::Removed)),
+            ("old/file", "new/file", None),
+        ] {
+            assert_eq!(compare_with_host(&path(mounted), &path(source)), expected, "{source}");
+        }
+    }
+
+    #[test]
+    fn a_file_system_needs_blocks_and_inodes() {
+        for (blocks, free_blocks, files, free_files, expected) in [
+            (1000, 500, 10, 5, None),
+            (1000, 1, 10, 5, Some(MountFaultKind::Full)),
+            (1000, 500, 10, 0, Some(MountFaultKind::NoInodes)),
+            // Some file systems count neither.
+            (0, 0, 0, 0, None),
+        ] {
+            let mut space = statvfs("/proc").unwrap();
+            space.f_frsize = 4096;
+            space.f_blocks = blocks;
+            space.f_bavail = free_blocks;
+            space.f_files = files;
+            space.f_favail = free_files;
+            assert_eq!(obstacle_to_writes(&space), expected);
+        }
+    }
+}
