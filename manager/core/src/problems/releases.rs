@@ -280,9 +280,10 @@ fn describe_failed_service(tables: &Tables, revision: &StackRevision, failure: &
                 "The earlier version of {name} did not start. Instead of that rollback, correct the project's files"
             )
         }
-        RevisionOrigin::Deploy | RevisionOrigin::Direct if has_failed_to_pull(failure) => {
+        RevisionOrigin::Deploy | RevisionOrigin::Direct if has_failed_to_pull(tables, failure) => {
             format!(
-                "Check that the image of {name} exists under that name, that the nodes reach its registry, and that `shoal login` works there"
+                "Check that the image of {name} exists under that name, that the nodes reach its registry, and that \
+                 `shoal login` works there"
             )
         }
         RevisionOrigin::Deploy if entry.is_none() => {
@@ -432,9 +433,11 @@ const PULL_ERRORS: [&str; 6] = [
     "pull access denied",
 ];
 
-fn has_failed_to_pull(failure: &ReleaseFailure) -> bool {
-    let is_about_health = failure.reason.contains("health");
-    !is_about_health && PULL_ERRORS.iter().any(|text| failure.reason.contains(text))
+/// The reason of a task that has run may quote a program with similar words.
+fn has_failed_to_pull(tables: &Tables, failure: &ReleaseFailure) -> bool {
+    let task = failure.task.and_then(|task| tables.task(task));
+    let has_run = task.is_some_and(|task| task.status.container_id.is_some());
+    !has_run && PULL_ERRORS.iter().any(|text| failure.reason.contains(text))
 }
 
 /// Says why a release has failed. It does not quote `failure.reason`, which may have the output of a health check.
@@ -458,7 +461,7 @@ fn describe_reason(tables: &Tables, failure: &ReleaseFailure) -> String {
         Some(task) if has_failed(task) => describe_failure(tables, task),
         _ if reason.contains("no suitable node") => "No node could take its task.".to_owned(),
         // A revert removes the tasks of a new service and of a `pre_start` step, so only the reason is left.
-        _ if has_failed_to_pull(failure) => "Its image could not be pulled.".to_owned(),
+        _ if has_failed_to_pull(tables, failure) => "Its image could not be pulled.".to_owned(),
         _ => describe_closed_port(reason)
             .or_else(|| describe_quoted_exit(reason))
             .unwrap_or_default(),
