@@ -2,6 +2,7 @@
 //! swarm's CA.
 
 mod import;
+mod import_files;
 mod logs;
 mod pause;
 

@@ -1,18 +1,16 @@
 //! `shoal route import`: prints an override file with the routes that replace a stack's Traefik routers.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use shoal_api::types::Service;
 use shoal_client::Client;
 use shoal_console::error::{EXIT_SUCCESS, EXIT_WARNING, Error};
-use shoal_console::input;
 use shoal_console::streams::{note, print};
 use shoal_traefik::{Conversion, RouterOutcome, Setup};
 
+use super::import_files::ImportFiles;
 use crate::failure::CommandError;
-use crate::limits::SPEC_BYTES_MAX;
-use crate::stack::{default_override, read_document};
 
 #[derive(Args, Debug)]
 pub(crate) struct ImportArgs {
@@ -34,69 +32,47 @@ impl ImportArgs {
     /// Converts the running services.
     pub(crate) async fn run(&self, client: &Client) -> Result<u8, Error> {
         let running: Vec<Service> = client.get("/services", "list the services").fetch().await?;
-        let mut setup = Setup::default();
-        setup.add_running_services(running.iter().map(|service| &service.spec), self.stack.as_deref());
-        self.import(setup)
+        self.import(&running)
     }
 
     /// Converts the files, which needs no daemon.
     pub(crate) fn run_offline(&self) -> Result<u8, Error> {
-        self.import(Setup::default())
+        self.import(&[])
     }
 
-    fn import(&self, mut setup: Setup) -> Result<u8, Error> {
-        if !self.files.is_empty() {
-            setup.add_converted_file(&read_document(&self.files)?);
-        }
-        for path in &self.traefik {
-            add_file(&mut setup, path)?;
-        }
-        let mut conversion = setup.convert(&self.entrypoint)?;
-        conversion.warnings.extend(self.warnings_on_overrides()?);
-        print_conversion(&conversion)
-    }
-
-    /// Compose loads the file that overrides a default name by itself, unless the user names the files. It may also be
-    /// meant only for development, so it is not merged unasked.
-    fn warnings_on_overrides(&self) -> Result<Vec<String>, Error> {
-        let mut warnings = Vec::new();
-        let named = || self.files.iter().chain(&self.traefik);
-        for overlay in named().filter_map(|file| default_override(file)) {
-            if named().any(|file| file.canonicalize().ok() == overlay.canonicalize().ok()) {
-                continue;
-            }
-            let text = input::read_text(&overlay, SPEC_BYTES_MAX)?;
-            if text.to_lowercase().contains("traefik") {
-                warnings.push(format!(
-                    "{} has settings for Traefik, and was not read: if the deployment uses it, name it after its main \
-                     file, and in the same way.",
-                    overlay.display()
+    fn import(&self, running: &[Service]) -> Result<u8, Error> {
+        let files = ImportFiles::new(&self.files, &self.traefik)?;
+        let mut conversion = self.convert(running, &files)?;
+        // Such a file may be meant only for development, so it is not merged unasked.
+        for (companion, extended) in files.with_each_companion()? {
+            let other = self.convert(running, &extended);
+            let is_same = |other: Conversion| {
+                other.document == conversion.document && other.warnings.len() <= conversion.warnings.len()
+            };
+            if !other.is_ok_and(is_same) {
+                conversion.warnings.push(format!(
+                    "Compose also merges {}, which would change the result: if the deployment uses it, name it right \
+                     after its main file, and in the same way.",
+                    companion.display()
                 ));
             }
         }
-        Ok(warnings)
+        if let Some(path) = files.env_file() {
+            conversion.notes.push(format!(
+                "The variables of {} were used. `stack deploy` ignores that file: if you deploy with it, compare the \
+                 result with that of --stack.",
+                path.display()
+            ));
+        }
+        print_conversion(&conversion)
     }
-}
 
-/// Adds a file of `--traefik`, which is either the Compose file that runs Traefik, or Traefik's own configuration.
-fn add_file(setup: &mut Setup, path: &Path) -> Result<(), Error> {
-    if path.extension().is_some_and(|extension| extension == "toml") {
-        return Err(Error::usage(
-            format!("{} is in TOML", path.display()),
-            "convert it to YAML",
-        ));
+    fn convert(&self, running: &[Service], files: &ImportFiles) -> Result<Conversion, Error> {
+        let mut setup = Setup::default();
+        setup.add_running_services(running.iter().map(|service| &service.spec), self.stack.as_deref());
+        files.add_to(&mut setup)?;
+        Ok(setup.convert(&self.entrypoint)?)
     }
-    let text = input::read_text(path, SPEC_BYTES_MAX)?;
-    let document = shoal_compose::parse(&text).map_err(|source| CommandError::Stack {
-        path: path.to_owned(),
-        source,
-    })?;
-    if document["services"].is_object() {
-        setup.add_other_file(&read_document(&[path.to_owned()])?);
-    } else {
-        setup.add_traefik_file(&document);
-    }
-    Ok(())
 }
 
 /// Prints the override file, and the notes on standard error. The exit code warns if a router was left out, or if a

@@ -378,8 +378,26 @@ fn default_files(start: &Path) -> Vec<PathBuf> {
     }
 }
 
+/// Returns the files that Compose would merge into `main` if the user named none: those of `COMPOSE_FILE`, or else the
+/// default override.
+pub(crate) fn companions_of(main: &Path) -> Result<Vec<PathBuf>, Error> {
+    let directory = FileFlags::of_file(main).directory()?;
+    let env_files = env_files(&[], &directory, &environment())?;
+    let variables = Reader::default().variables(&env_files, &environment())?;
+    let Some(list) = variables.get("COMPOSE_FILE").filter(|list| !list.is_empty()) else {
+        return Ok(Vec::from_iter(default_override(main)));
+    };
+    let mut listed = list
+        .split(path_separator(&variables))
+        .map(|name| main.with_file_name(name));
+    if listed.next().is_none_or(|first| first.file_name() != main.file_name()) {
+        return Ok(Vec::new());
+    }
+    Ok(listed.collect())
+}
+
 /// Returns the file that Compose would merge into `main`, if it has a default name.
-pub(crate) fn default_override(main: &Path) -> Option<PathBuf> {
+fn default_override(main: &Path) -> Option<PathBuf> {
     if !FILE_NAMES.iter().any(|name| main.ends_with(name)) {
         return None;
     }

@@ -604,7 +604,7 @@ fn a_guard_in_an_override_file_is_merged_or_reported() {
         (
             "compose.override.yaml",
             "compose.yaml",
-            "compose.override.yaml has settings for Traefik",
+            "Compose also merges compose.override.yaml",
         ),
         (
             "prod.yaml",
@@ -616,6 +616,70 @@ fn a_guard_in_an_override_file_is_merged_or_reported() {
         assert_eq!(outcome.code, 2);
         assert!(outcome.notes.contains(warning), "{}", outcome.notes);
     }
+}
+
+#[test]
+fn only_an_unread_file_that_changes_the_result_is_reported() {
+    let main = json!({"services": app("routers.site.rule=Host(`a.test`)")}).to_string();
+    let guard = "services: {app: {deploy: {labels: [traefik.http.routers.site.middlewares=lan@file]}}}";
+    for (overlay, code) in [(guard, 2), ("services: {app: {environment: [DEBUG=traefik]}}", 0)] {
+        let files = [
+            ("main.yaml", main.as_str()),
+            ("prod.yaml", overlay),
+            (".env", "COMPOSE_FILE=main.yaml:prod.yaml"),
+            ("static.yml", ENTRY_POINTS),
+        ];
+        let outcome = run_with_files(&files, "main.yaml --traefik static.yml --traefik dynamic.yml");
+        assert_eq!(outcome.code, code, "{}", outcome.notes);
+        assert!(outcome.notes.contains(".env were used"), "{}", outcome.notes);
+    }
+}
+
+#[test]
+fn the_override_of_another_stacks_file_is_merged() {
+    let site = app("routers.site.rule=Host(`a.test`)\nrouters.site.middlewares=secured");
+    let main = json!({"services": site}).to_string();
+    let edge = "
+services:
+  proxy:
+    image: traefik
+    ports: ['80:80']
+    command: --entrypoints.web.address=:80 --providers.swarm --providers.file
+    deploy: {labels: [traefik.enable=true, traefik.http.middlewares.secured.chain.middlewares=gzip@file]}";
+    let overlay =
+        "services: {proxy: {deploy: {labels: [traefik.http.middlewares.secured.chain.middlewares=lan@file]}}}";
+    let outcome = run_with_files(
+        &[("stack.yml", &main), ("edge.yml", edge), ("prod.yml", overlay)],
+        "stack.yml --traefik edge.yml --traefik prod.yml --traefik dynamic.yml",
+    );
+    assert_eq!(
+        outcome.labels()["shoal.route.allow"],
+        "10.0.0.0/8,fd00::/8",
+        "{}",
+        outcome.notes
+    );
+}
+
+#[test]
+fn a_backend_is_not_mistaken_for_another_stacks_sign_in_service() {
+    let mut services = app("routers.site.rule=Host(`a.test`)\nrouters.site.middlewares=login@file");
+    services["app"]["deploy"]["labels"]
+        .as_array_mut()
+        .unwrap()
+        .push("traefik.enable=true".into());
+    services["gate"] = json!({"image": "backend"});
+    let other = "{name: idp, services: {gate: {image: idp}}}";
+    let outcome = run(
+        &services,
+        other,
+        "--traefik static.yml --traefik dynamic.yml --entrypoint web=80",
+    );
+    assert!(
+        outcome.notes.contains("may be this stack's or another's"),
+        "{}",
+        outcome.notes
+    );
+    assert!(outcome.labels().is_null());
 }
 
 #[test]

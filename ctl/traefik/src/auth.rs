@@ -71,6 +71,12 @@ pub(crate) fn forward_auth(route: &mut Route, settings: &Settings, config: &Conf
     let (host, port) = authority.split_once(':').unwrap_or((authority, "80"));
     // A service of the same stack is named by its key in the file, and any other by its full name.
     let name = match config.service_named(host) {
+        // A sign-in service has pages of its own. One without a router may not even be on Traefik's network.
+        Some(service) if service.is_own && !service.has_traefik_labels() && config.has_other_service(host) => {
+            return Err(Obstacle(format!(
+                "its sign-in service {host} may be this stack's or another's: write the full name in the address"
+            )));
+        }
         Some(service) if service.is_own => &service.key,
         Some(service) if config.has_own_service(&service.name) => {
             return Err(Obstacle(format!(

@@ -76,8 +76,7 @@ fn check_sign_in_is_meant(service: &Service, config: &Config, routes: &[Route]) 
     let key = &service.key;
     let mut sign_in_addresses = routes.iter().filter_map(Route::sign_in_address);
     let asks_itself = sign_in_addresses.any(|address| address.split(':').next() == Some(key));
-    let mut others = config.services.iter().filter(|other| !other.is_own);
-    if service.is_own && asks_itself && others.any(|other| other.is_named(key)) {
+    if service.is_own && asks_itself && config.has_other_service(key) {
         return Err(Obstacle(format!(
             "its sign-in service {key} may be this service or another stack's: write the full name in the address"
         )));

@@ -236,6 +236,13 @@ impl Config {
         self.services.iter().any(|service| service.is_own && service.key == key)
     }
 
+    /// Returns whether a service outside the converted stack has this host name.
+    pub(crate) fn has_other_service(&self, host: &str) -> bool {
+        self.services
+            .iter()
+            .any(|service| !service.is_own && service.is_named(host))
+    }
+
     /// Returns the service that Traefik reaches at a host name. If several have that name, it returns the one in the
     /// converted stack, or `None` if that leaves no single service.
     pub(crate) fn service_named(&self, host: &str) -> Option<&Service> {

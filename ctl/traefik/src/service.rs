@@ -34,7 +34,7 @@ pub(crate) struct Service {
     network_mode: String,
     published: Vec<PublishedPort>,
     exposed: Vec<String>,
-    /// The sources and the targets of its mounts and configs.
+    /// The sources and the targets of its mounts, configs and secrets.
     mounted_paths: Vec<String>,
 }
 
@@ -63,6 +63,7 @@ impl Service {
                 .collect(),
             mounted_paths: items(&service["volumes"])
                 .chain(items(&service["configs"]))
+                .chain(items(&service["secrets"]))
                 .flat_map(mounted_paths)
                 .collect(),
         }
@@ -92,6 +93,10 @@ impl Service {
             .configs
             .into_iter()
             .filter_map(|config| Some(config.file?.name));
+        let secrets = container
+            .secrets
+            .into_iter()
+            .filter_map(|secret| Some(secret.file?.name));
         Self {
             key: key.to_owned(),
             name: spec.name.clone(),
@@ -107,7 +112,7 @@ impl Service {
                 .iter()
                 .flat_map(|network| network.aliases.clone())
                 .collect(),
-            mounted_paths: mounts.chain(configs).collect(),
+            mounted_paths: mounts.chain(configs).chain(secrets).collect(),
             network_mode: network_mode.to_owned(),
             published: ports.filter_map(PublishedPort::from_spec).collect(),
             exposed: Vec::new(),
@@ -129,10 +134,13 @@ impl Service {
     /// Returns whether it looks like a part of a service, which an override file adds to it.
     pub(crate) fn may_override(&self, other: &Self) -> bool {
         let labels = self.labels(&Providers::of(&Settings::new()));
-        let has_labels = labels.keys().any(|key| key.starts_with("traefik."));
-        let is_incomplete = has_labels && !labels.contains_key("traefik.enable");
+        let is_incomplete = self.has_traefik_labels() && !labels.contains_key("traefik.enable");
         let may_be_same_stack = self.name == self.key || self.name == other.name;
         self.key == other.key && may_be_same_stack && is_incomplete
+    }
+
+    pub(crate) fn has_traefik_labels(&self) -> bool {
+        self.has_unread_labels(&Settings::new())
     }
 
     /// Returns whether it has a label for Traefik that is not among those in `read`.
@@ -236,7 +244,7 @@ fn key_value_entries(value: &Value) -> Vec<String> {
     texts(&map_to_list(value.clone()))
 }
 
-/// Reads an entry of `volumes` or `configs`, in either syntax.
+/// Reads an entry of `volumes`, `configs` or `secrets`, in either syntax.
 fn mounted_paths(entry: &Value) -> Vec<String> {
     if entry.is_object() {
         [texts(&entry["source"]), texts(&entry["target"])].concat()
