@@ -19,6 +19,9 @@ use super::secrets::{decode, parse_url};
 use crate::limits::{ALERT_SEND_TIMEOUT, MAIL_TEXT_BYTES};
 use crate::refusal::redact;
 
+/// The reply after which an SMTP server takes no further command.
+const CLOSING_CONNECTION: u16 = 421;
+
 /// The settings in a mail URL. It has no `Debug`, which would print the password.
 pub(super) struct Account {
     host: String,
@@ -194,6 +197,10 @@ impl Account {
             match server.command(Rcpt::new(recipient.email.clone(), Vec::new())) {
                 Ok(_) => has_recipient = true,
                 Err(error) if error.status().is_none() => return Err(self.describe(&error).into()),
+                Err(error) if error.status().is_some_and(|code| u16::from(code) == CLOSING_CONNECTION) => {
+                    let reason = self.describe(&error);
+                    return Err(format!("the server closed the connection at {address}: {reason}").into());
+                }
                 Err(error) => {
                     refusals.push(format!("{address} was refused: {}", self.describe(&error)));
                     if error.is_transient() {

@@ -376,7 +376,8 @@ impl ChannelState {
     fn gives_up(&self, message: &Message, scope: &FailureScope, now: Timestamp) -> bool {
         match scope {
             FailureScope::Message | FailureScope::Unclear if message.is_news() => self.refused.gives_up(message, now),
-            FailureScope::Channel | FailureScope::Unclear => false,
+            FailureScope::Channel => false,
+            FailureScope::Unclear => is_deferred_mail(message) && self.deferred.gives_up(message, now),
             // The next reminder or heartbeat replaces a refused one, but nothing replaces a deferred mail.
             FailureScope::Message => is_deferred_mail(message),
             FailureScope::Recipients { deferred, .. } => !deferred.is_empty() && self.deferred.gives_up(message, now),
@@ -400,8 +401,14 @@ impl ChannelState {
             (FailureScope::Message | FailureScope::Unclear, _) if message.is_news() => {
                 self.refused.add(message, &error.message, now)
             }
+            (FailureScope::Unclear, _) if is_deferred_mail(message) => {
+                self.deferred
+                    .set(message, content, &message.recipients, &error.message, now);
+            }
             // A refused reminder or deferred mail is dropped.
-            (FailureScope::Message, Purpose::News | Purpose::Reminder) => self.finish(message, now),
+            (FailureScope::Message | FailureScope::Unclear, Purpose::News | Purpose::Reminder) => {
+                self.finish(message, now)
+            }
             (FailureScope::Message | FailureScope::Unclear | FailureScope::Channel, purpose) => {
                 // A heartbeat does not back off, because after a long pause its monitor would report the swarm as down.
                 let retries = if purpose == Purpose::Heartbeat {
@@ -498,7 +505,7 @@ impl ChannelState {
         }
         self.due_since = None;
         if let Some(news) = refused
-            && due.is_due_or_wake(self.refused.next_retry, now)
+            && due.is_due_or_wake(self.refused.next_retry(), now)
         {
             return Some(compose(tables, channel, vec![news]));
         }

@@ -16,12 +16,13 @@ pub(super) type News = (Arc<ProblemRecord>, Announced);
 /// The news that one channel has refused. It is retried one piece at a time, in turn.
 #[derive(Debug, Default)]
 pub(super) struct RefusedNews {
-    /// The last refusal of each piece of news that is still due.
-    refused_at: BTreeMap<(ProblemId, Announced), Timestamp>,
+    /// When each piece of news that is still due was last refused on its own. It is `None` if the piece has only been
+    /// refused together with others, which may have been the reason.
+    refused_at: BTreeMap<(ProblemId, Announced), Option<Timestamp>>,
     /// The last error of each record that still has news, even if its end has replaced the refused start.
     errors: BTreeMap<ProblemId, Arc<str>>,
     refusals: u32,
-    pub(super) next_retry: Timestamp,
+    next_retry: Timestamp,
 }
 
 impl RefusedNews {
@@ -53,6 +54,14 @@ impl RefusedNews {
             .min_by_key(|news| self.refused_at.get(&key(news)).copied())
     }
 
+    /// Returns when the next piece may be sent. One that has not been refused on its own does not wait for the backoff.
+    pub(super) fn next_retry(&self) -> Timestamp {
+        if self.refused_at.values().any(Option::is_none) {
+            return Timestamp(0);
+        }
+        self.next_retry
+    }
+
     /// Returns whether a message that has just been refused is given up. The start of an open problem never is.
     pub(super) fn gives_up(&self, message: &Message, now: Timestamp) -> bool {
         let is_retry = message.records.iter().all(|news| self.refused_at.contains_key(news));
@@ -77,9 +86,10 @@ impl RefusedNews {
 
     pub(super) fn add(&mut self, message: &Message, error: &str, now: Timestamp) {
         let error: Arc<str> = Arc::from(error);
+        let was_alone = message.records.len() == 1;
         for news in &message.records {
             self.errors.insert(news.0, Arc::clone(&error));
-            self.refused_at.insert(*news, now);
+            self.refused_at.insert(*news, was_alone.then_some(now));
         }
         self.next_retry = now + DELIVERY_BACKOFF.delay(self.refusals);
         self.refusals = self.refusals.saturating_add(1);

@@ -820,6 +820,9 @@ fn an_unclear_error_blocks_no_other_message_and_an_outage_ends_with_few() {
     assert_eq!(swarm.run(900), ["ops +beside"]);
     swarm.start(&problem(Rule::CrashLoop, "later", None));
     assert_eq!(swarm.run(2), ["ops +later"]);
+    swarm.start(&problem(Rule::NoRunningTask, "bad", None));
+    swarm.start(&problem(Rule::CrashLoop, "urgent", None));
+    assert_eq!(swarm.run(6), ["ops +urgent"]);
 
     swarm.broken = vec![("ops", failure_of(FailureScope::Unclear))];
     for number in 0..8 {
@@ -829,8 +832,22 @@ fn an_unclear_error_blocks_no_other_message_and_an_outage_ends_with_few() {
     swarm.broken.clear();
     let messages = swarm.run(900);
     assert_eq!(messages.len(), 2, "{messages:?}");
-    assert_eq!(messages.concat().matches('+').count(), 9, "{messages:?}");
+    assert_eq!(messages.concat().matches('+').count(), 10, "{messages:?}");
     assert_eq!(failure_of_ops(&swarm), None);
+}
+
+#[test]
+fn an_unclear_error_for_a_deferred_mail_delays_no_news() {
+    let mut swarm = Swarm::new();
+    swarm.broken.push(("bad", defers_bob(None)));
+    swarm.start(&problem(Rule::CrashLoop, "bad", None));
+    swarm.run(60);
+    swarm.broken[0].1 = failure_of(FailureScope::Unclear);
+    swarm.run(3000);
+    swarm.start(&problem(Rule::CrashLoop, "later", None));
+    assert_eq!(swarm.run(3), ["ops +later"]);
+    swarm.broken.clear();
+    assert_eq!(swarm.run(400), ["ops +bad"]);
 }
 
 #[test]
