@@ -1,11 +1,12 @@
 //! Finds the manual changes that a release undoes, from the stack's history.
 //!
 //! A manual change is a revision with the origin `direct`, as `service update` makes. A release undoes it by returning a
-//! field to the value that it had before. A new value is an edit of the files, which needs no warning.
+//! field to the value that it had before. A new value is an edit of the files, which needs no warning unless it
+//! decides who may use a route.
 
 use shoal_api::types::{FieldChange, Revision, RevisionService, RevisionState};
 use shoal_syntax::human::byte_size;
-use shoal_syntax::label::STOPPED;
+use shoal_syntax::label::{ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_FORWARD_AUTH, STOPPED};
 
 /// Returns a warning for each manual change or removal that `release` undoes. `history` has the oldest revision first.
 #[must_use]
@@ -74,11 +75,18 @@ fn undone_revision(history: &[Revision], release: u64, service: &str, change: &F
         if revision.origin != "direct" {
             return None;
         }
-        if earlier.before == change.after {
+        if earlier.before == change.after || restricts_access(&change.field) {
             return Some(revision.number);
         }
     }
     None
+}
+
+/// Any new value of such a label may admit someone whom the manual change has locked out.
+fn restricts_access(field: &str) -> bool {
+    [ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_FORWARD_AUTH]
+        .iter()
+        .any(|label| field.contains(label))
 }
 
 fn readable(field: &str, value: Option<&str>) -> String {
@@ -143,6 +151,15 @@ mod tests {
             let text = warnings(&revisions);
             assert_eq!(text.contains("removal of shop_web (revision 1)"), is_reported, "{text}");
         }
+    }
+
+    #[test]
+    fn any_change_of_a_manual_restriction_is_reported() {
+        let mut revisions = history(&[("direct", 32, 64), ("deploy", 64, 128)]);
+        for revision in &mut revisions {
+            revision.services[0].changes[0].field = "Labels.shoal.route.allow".to_owned();
+        }
+        assert!(warnings(&revisions).contains("(revision 1)"));
     }
 
     #[test]

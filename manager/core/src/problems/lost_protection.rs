@@ -1,24 +1,26 @@
 //! Describes, as events, changes that are often mistakes and that no rule would notice afterwards: the removal of a
-//! probed site, the end of a service's backups or of a job's schedule, and a release that takes a volume or a
-//! probed path away.
+//! probed site, the end of a service's backups or of a job's schedule, a release that takes a volume or a
+//! probed path away, and a rollback that takes a guard away.
 //!
 //! Their commands print a warning at most, which a script hides. Each may be intended, so it gives one message
 //! and no open problem.
 
 use shoal_proto::model::{
     Problem, RevisionOrigin, RevisionState, Route, Rule, Service, ServiceSpec, Severity, StackRevision, Timestamp,
+    UpdateState,
 };
 use shoal_syntax::label::{ROUTE, SCHEDULE};
 
-use super::check::{problem, service_subject};
+use super::check::{problem, sentence, service_subject};
 use super::lost_hosts::lost_hosts;
 use crate::backups::warnings::for_ended_backups;
 use crate::explain::remedies::{one_replica, up_command};
 use crate::labels::routes::effective_routes;
 use crate::names::name_list;
+use crate::predicates::update_state;
 use crate::reconcile::job::is_scaled_to_zero;
 use crate::releases::replaced_volumes::replaced_volumes;
-use crate::releases::route_guards::missing_routes;
+use crate::releases::route_guards::{describe_reverted_guards, missing_routes, reverted_guards};
 use crate::store::Tables;
 
 /// Describes the removal of a service that had the last route of a probed host.
@@ -55,7 +57,23 @@ pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now:
     if release.is_some_and(|release| tables.entry_named(release.id, &after.spec.name).is_some()) {
         return None;
     }
-    of_backups_or_schedule(tables, &before.spec, after, now)
+    of_rolled_back_guards(tables, before, after, now)
+        .or_else(|| of_backups_or_schedule(tables, &before.spec, after, now))
+}
+
+/// Describes the guards of routes that the automatic rollback of an update has removed again.
+fn of_rolled_back_guards(tables: &Tables, before: &Service, after: &Service, now: Timestamp) -> Option<Problem> {
+    let cause = after.update_status.as_ref()?.cause()?;
+    if !cause.reason.is_rollback() || update_state(before) != Some(UpdateState::Updating) {
+        return None;
+    }
+    let clause = describe_reverted_guards(reverted_guards(tables, &before.spec, Some(&after.spec)))?;
+    let title = format!(
+        "The rollback of service {} has undone a restriction of its routes",
+        after.spec.name
+    );
+    let fix = "Set those labels again in an update of their own, and then repair the change that has failed.";
+    Some(warning(after, now, &title, &sentence(&clause), fix))
 }
 
 /// Describes each service from which a finished release has taken a volume, a probed path, its backups or its schedule.

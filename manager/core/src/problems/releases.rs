@@ -19,7 +19,7 @@ use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, RELEASE_MESSAGE_WA
 use crate::predicates::has_failed;
 use crate::reconcile::readiness::last_failed_task;
 use crate::releases::probed_sites::{lost_node_of, probe_failure, still_fails_after_revert};
-use crate::releases::route_guards::reverted_guard_of;
+use crate::releases::route_guards::reverted_guards_of;
 use crate::store::Tables;
 
 /// A lower bound on a task's creation time that excludes no task.
@@ -209,7 +209,7 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
     {
         cause = format!("{cause} The log of {} reported {logged}.", failure.service);
     }
-    if let Some(clause) = reverted_guard_of(failure)
+    if let Some(clause) = reverted_guards_of(failure)
         && !cause.contains(clause)
     {
         cause = format!("{cause} {}", sentence(clause));

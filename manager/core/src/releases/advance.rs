@@ -18,7 +18,7 @@ use shoal_proto::model::{
 use super::apply::{self, Direction};
 use super::history::{abandon, end_revert, set_state};
 use super::probed_sites::{self, ProbeReports, Recovery};
-use super::route_guards::describe_reverted_guard;
+use super::route_guards::{describe_reverted_guards, reverted_guards};
 use super::{canary, newer_data, one_off, progress};
 use crate::limits::{RELEASE_POLL, RELEASE_POLL_TASKS, RELEASE_STALLED_AFTER, REVERT_WAIT};
 use crate::objects::secrets::reinstate;
@@ -368,9 +368,18 @@ impl ReleaseStep<'_> {
             self.add_to_reason(&format!("{}; {force}", kept.reasons.join("; ")));
         }
         let reverted = self.entries.iter().filter(|entry| !kept.services.contains(&entry.name));
-        let lost_guard = reverted.clone().find_map(|entry| describe_reverted_guard(entry));
+        let mut guards = Vec::new();
+        for entry in reverted.clone() {
+            if let Some(released) = &entry.after {
+                guards.extend(reverted_guards(
+                    self.pending.tables(),
+                    released,
+                    entry.before.as_deref(),
+                ));
+            }
+        }
         let secrets = reverted_secrets(self.pending.tables(), reverted.map(AsRef::as_ref));
-        if let Some(text) = lost_guard {
+        if let Some(text) = describe_reverted_guards(guards) {
             self.add_to_reason(&text);
         }
         if let Some(secrets) = secrets {

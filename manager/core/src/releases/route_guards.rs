@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{ReleaseFailure, RevisionEntry, Route, ServiceSpec};
+use shoal_proto::model::{ReleaseFailure, Route, ServiceSpec};
 use shoal_syntax::label::{self, RouteOption};
 
 use crate::labels::routes::effective_routes;
+use crate::names::name_list;
 use crate::store::Tables;
 
 const GUARDS: [&str; 8] = [
@@ -23,7 +24,7 @@ const GUARDS: [&str; 8] = [
 /// The guards that decide who gets in.
 const ACCESS_GUARDS: [&str; 3] = [label::ROUTE_ALLOW, label::ROUTE_BASIC_AUTH, label::ROUTE_FORWARD_AUTH];
 
-const REVERTED_GUARD: &str = "is not in effect, so its routes lack that protection";
+const REVERTED_GUARDS: &str = "routes lack the new protection by";
 
 /// What a rollback does to a guard.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,26 +80,49 @@ pub(crate) fn lost_access_guard<'a>(current: &'a ServiceSpec, earlier: Option<&'
     None
 }
 
-/// Returns a clause for the reason of a release's failure, if reverting the entry might let more visitors in.
-pub(super) fn describe_reverted_guard(entry: &RevisionEntry) -> Option<String> {
-    let earlier = entry.before.as_deref()?;
-    let key = lost_access_guard(entry.after.as_deref()?, Some(earlier))?;
-    Some(format!("the new label {key} of {} {REVERTED_GUARD}", entry.name))
+/// Names the guards of access that returning from `released` to `earlier` takes out of effect, as `KEY of SERVICE`. A
+/// removed service counts only if another one has a route for its host, and so may get its requests.
+pub(crate) fn reverted_guards(tables: &Tables, released: &ServiceSpec, earlier: Option<&ServiceSpec>) -> Vec<String> {
+    let mut keys: BTreeSet<&str> = undone_guards(released, earlier)
+        .into_iter()
+        .map(|(key, _)| key)
+        .collect();
+    keys.retain(|key| is_access_guard(key));
+    if let Some((route, key)) = removed_guarded_route(released, earlier) {
+        let mut on_host = tables.host_services(&route.host);
+        if earlier.is_some() || on_host.any(|(other, ..)| other.spec.name != released.name) {
+            keys.insert(key);
+        }
+    }
+    keys.into_iter()
+        .map(|key| format!("{key} of {}", released.name))
+        .collect()
 }
 
-/// Finds the clause of [`describe_reverted_guard`].
-pub(crate) fn reverted_guard_of(failure: &ReleaseFailure) -> Option<&str> {
+/// Returns a clause about the result of [`reverted_guards`].
+pub(crate) fn describe_reverted_guards(guards: Vec<String>) -> Option<String> {
+    if guards.is_empty() {
+        return None;
+    }
+    Some(format!("{REVERTED_GUARDS} {}", name_list(guards)))
+}
+
+/// Finds the clause of [`describe_reverted_guards`].
+pub(crate) fn reverted_guards_of(failure: &ReleaseFailure) -> Option<&str> {
     failure
         .reason
         .split("; ")
-        .find(|clause| clause.ends_with(REVERTED_GUARD))
+        .find(|clause| clause.starts_with(REVERTED_GUARDS))
+}
+
+fn is_access_guard(key: &str) -> bool {
+    guard(key).is_some_and(|option| ACCESS_GUARDS.contains(&option.row.key))
 }
 
 /// Returns a route that the rollback takes from a service with a guard of access, and that guard. A wider route of
 /// another service may then get its requests.
 fn removed_guarded_route<'a>(current: &'a ServiceSpec, earlier: Option<&ServiceSpec>) -> Option<(Route, &'a str)> {
-    let restricts_access = |key: &str| guard(key).is_some_and(|option| ACCESS_GUARDS.contains(&option.row.key));
-    let key = current.labels.keys().find(|key| restricts_access(key))?;
+    let key = current.labels.keys().find(|key| is_access_guard(key))?;
     let route = missing_routes(current, earlier).into_iter().next()?;
     Some((route, key))
 }
@@ -212,6 +236,20 @@ mod tests {
             let found = lost_access_guard(&routed(current), Some(&routed(earlier))).is_some();
             assert_eq!(found, is_lost, "{current} to {earlier}");
         }
+    }
+
+    #[test]
+    fn a_revert_names_each_guard_of_access() {
+        let mut released = routed("forward-auth=auth:80/check?group=admins");
+        released.name = "web".to_owned();
+        released.labels.extend(routed("allow=10.0.0.1").labels);
+        released.labels.extend(routed("max-body=1m").labels);
+        let earlier = routed("forward-auth=auth:80/check");
+        assert_eq!(
+            reverted_guards(&Tables::default(), &released, Some(&earlier)),
+            ["shoal.route.allow of web", "shoal.route.forward-auth of web"]
+        );
+        assert!(reverted_guards(&Tables::default(), &released, None).is_empty());
     }
 
     #[test]

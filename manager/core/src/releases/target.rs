@@ -146,7 +146,8 @@ fn write_objects(
         }
         if known.is_manual && has_new_content {
             warnings.push(format!(
-                "WARNING: this release undoes a manual change of {kind} {}; to keep the change, make it in the \
+                "WARNING: this release undoes a manual change of {kind} {}, and for routes it does so at once, even if \
+                 it then fails; to keep the change, make it in the \
                  project's files",
                 spec.name
             ));

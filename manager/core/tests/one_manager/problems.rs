@@ -732,6 +732,27 @@ fn planned_work_records_only_its_releases() {
 }
 
 #[test]
+fn a_rollback_that_removes_a_new_guard_is_announced() {
+    let mut swarm = Swarm::new();
+    let mut spec = with_routes(&[SITE], service("web:1", 1));
+    spec.update.failure_action = FailureAction::Rollback;
+    swarm.create(spec);
+    advice::edit_web(&mut swarm, |spec| {
+        spec.task.container.image = "crash".to_owned();
+        spec.labels
+            .insert("shoal.route.allow".to_owned(), "10.0.0.1".to_owned());
+    });
+    swarm.wait(120);
+    let mut events = swarm.records(true);
+    events.retain(|record| record.problem.severity == Severity::Warning);
+    assert_eq!(events.len(), 1, "{events:?}");
+    assert!(
+        events[0].problem.cause.contains("shoal.route.allow of web"),
+        "{events:?}"
+    );
+}
+
+#[test]
 fn a_failed_release_is_one_problem_for_an_hour() {
     let mut swarm = Swarm::new();
     let mut spec = service("web:1", 2);

@@ -369,7 +369,7 @@ fn a_revert_names_the_guard_that_is_not_in_effect() {
     report_verdict(&mut swarm, None);
     swarm.wait(200);
     let problem = &swarm.announced()[0].problem;
-    let sentence = "The new label shoal.route.allow of shop_web is not in effect";
+    let sentence = "Routes lack the new protection by shoal.route.allow of shop_web";
     assert!(problem.cause.contains(sentence), "{problem:?}");
 }
 
