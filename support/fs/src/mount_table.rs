@@ -16,6 +16,8 @@ pub struct MountEntry {
     /// The directory of the file system that is mounted. It is `/` unless this is a bind mount of a part.
     pub root: PathBuf,
     pub point: PathBuf,
+    /// The mount lacks the option `ro`. Its file system may still be read-only.
+    pub is_writable: bool,
     /// The type, with any subtype: `ext4`, `fuse.rclone`.
     pub file_system: String,
     /// The comma-separated options of the file system, not those of this mount.
@@ -43,6 +45,7 @@ fn parse_line(line: &[u8]) -> Option<MountEntry> {
     let device = text(fields.nth(2)?);
     let root = unescape(fields.next()?)?;
     let point = unescape(fields.next()?)?;
+    let is_writable = fields.next()?.starts_with(b"rw");
     // A hyphen ends the optional fields.
     fields.find(|field| *field == b"-")?;
     let file_system = text(fields.next()?);
@@ -51,6 +54,7 @@ fn parse_line(line: &[u8]) -> Option<MountEntry> {
         device,
         root,
         point,
+        is_writable,
         file_system,
         super_options,
     })

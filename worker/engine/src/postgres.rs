@@ -9,7 +9,9 @@
 mod claims;
 mod command;
 mod installation;
+mod locations;
 mod paths;
+mod processes;
 mod shared_ipc;
 
 pub(crate) use claims::PostgresServers;

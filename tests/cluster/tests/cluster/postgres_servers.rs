@@ -101,8 +101,13 @@ fn a_server_that_a_script_starts_finds_the_first_one() {
         "volume create -o type=none -o o=bind -o device={device} alias"
     ));
     let through_alias = container.replace("src=rows", "src=alias");
+    // Its other volumes make the container more like one that has other data.
+    let backups = "-v backups:/backups -v archive:/archive";
+    let other_data = container.replace("src=rows", "src=other");
+    swarm.cli_ok(&format!("run -d {backups} {other_data} sleep 600"));
     for command in [
         "service run db".to_owned(),
+        format!("run --rm -e NAME=orders {backups} {container} sh /shared/start"),
         format!("run --rm -e NAME=orders --sysctl kernel.shmmni=1024 {container} sh /shared/start"),
         format!("run --rm -e NAME=orders {through_alias} sh /shared/start"),
     ] {
@@ -128,6 +133,12 @@ fn a_server_that_a_script_starts_finds_the_first_one() {
 
     create("other", "invoices");
     databases.query("other", "select");
+
+    // A copy does not even start if `PGDATA` is right, because its script might delete the lock file.
+    create("named", "db");
+    databases.query("named", "select");
+    let error = swarm.cli(0, &["service", "run", "named"]).expect_failure();
+    assert!(error.contains("already runs PostgreSQL"), "{error}");
 }
 
 #[test]
@@ -160,6 +171,12 @@ fn only_containers_that_could_serve_the_same_data_share_an_ipc_namespace() {
     // The namespace outlasts the container that created it.
     swarm.cli_ok("rm -f first");
     assert_eq!(start("third", container), first);
+
+    // Each of these may choose a partner that is just exiting.
+    swarm.cli_ok("rm -f host second third");
+    for milliseconds in 0..40 {
+        swarm.cli_ok(&format!("run -d --rm {container} usleep {milliseconds}000"));
+    }
 }
 
 #[test]

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::command::{SERVER, data_directories, is_server};
+use super::command::{data_directories, is_server};
 use super::paths::{is_same_directory, on_host, writes_to_host};
+use super::processes::server_directories;
 use crate::containers::Containers;
-use crate::ps::list_processes;
 use crate::threads::Threads;
-use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
+use crate::{ContainerError, ContainerRecord, ContainerView};
 
 /// `initdb` writes this file into the data directory.
 const VERSION_FILE: &str = "PG_VERSION";
@@ -105,9 +105,10 @@ impl DataDirectory {
     }
 }
 
-/// Rules out most pairs without I/O. Another task of a service runs a server if the first does.
+/// Rules out most pairs without I/O. Another task of a service, or a container with the same command, runs a server if the
+/// first does.
 fn may_conflict(new: &ContainerRecord, other: &ContainerRecord) -> bool {
-    let would_repeat_server = is_server(&new.config) || have_same_service(new, other);
+    let would_repeat_server = is_server(&new.config) || have_same_service(new, other) || new.command == other.command;
     let has_data = DataDirectory::from_settings(new).is_some() && other.mounts.iter().any(writes_to_host);
     is_replacement(new, other) || (would_repeat_server && has_data)
 }
@@ -138,26 +139,20 @@ fn check_against(new: &ContainerRecord, other: &ContainerView) -> Result<(), Con
     Err(ContainerError::DataInUse { conflict })
 }
 
-/// Returns the data directory of the container's server, as a path in the container. It is the server's working
-/// directory, once the server has read its configuration. Blocks.
+/// Returns the data directory of the container's server, as a path in the container. Blocks.
 fn directory_of_running_server(view: &ContainerView) -> Option<PathBuf> {
-    let RunState::Running { pid, .. } = view.state else {
-        return None;
-    };
-    let processes = list_processes(&view.record.id, pid).ok()?;
-    let servers = processes.iter().filter(|process| process.name == SERVER);
-    let mut links = servers.map(|server| PathBuf::from(format!("/proc/{}/cwd", server.pid)));
+    let mut links = server_directories(view).into_iter();
     fs::read_link(links.find(|link| link.join(VERSION_FILE).exists())?).ok()
+}
+
+fn is_replacement(new: &ContainerRecord, old: &ContainerRecord) -> bool {
+    have_same_service(new, old) && slot_of(new) == slot_of(old)
 }
 
 /// A one-off task has no service of its own.
 fn have_same_service(one: &ContainerRecord, other: &ContainerRecord) -> bool {
     let service = one.config.labels.get(SERVICE_LABEL);
     service.is_some() && service == other.config.labels.get(SERVICE_LABEL)
-}
-
-fn is_replacement(new: &ContainerRecord, old: &ContainerRecord) -> bool {
-    have_same_service(new, old) && slot_of(new) == slot_of(old)
 }
 
 /// Returns a task's name without its ID.

@@ -16,9 +16,12 @@ const USUAL_DIRECTORIES: [&str; 2] = ["/var/lib/postgresql/data", "/bitnami/post
 /// The options with which the server only prints something.
 const INFORMATIVE_OPTIONS: [&str; 6] = ["--version", "-V", "--help", "-?", "--describe-config", "-C"];
 
-/// Returns whether the command is the server itself, or the official entry point that starts it.
+/// Returns whether the command is the server itself, or the official entry point that starts it, on the directory
+/// that [`data_directories`] returns.
 pub(super) fn is_server(config: &ContainerConfig) -> bool {
-    server_options(config).is_some()
+    // A configuration file may name another data directory.
+    let names_file = |option: &&str| option.contains("config_file=") || option.contains("config-file=");
+    server_options(config).is_some_and(|options| !options.iter().any(names_file))
 }
 
 /// Returns the data directory that the server's options or `PGDATA` name, or else the usual ones.
@@ -87,6 +90,7 @@ mod tests {
             (OFFICIAL_ENTRY_POINT, "-c max_connections=200", true),
             ("/usr/bin/postgres", "", true),
             (OFFICIAL_ENTRY_POINT, "postgres --version", false),
+            (OFFICIAL_ENTRY_POINT, "postgres -c config_file=/etc/db.conf", false),
             (OFFICIAL_ENTRY_POINT, "psql -U postgres", false),
             ("/choose-directory.sh", "postgres", false),
             ("psql", "postgres", false),

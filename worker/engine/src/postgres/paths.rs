@@ -1,6 +1,5 @@
 //! Translates the paths of containers to the host's, and compares directories however they are reached.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -9,41 +8,6 @@ use crate::MountPoint;
 
 /// A directory's device and inode.
 type Identity = (u64, u64);
-
-/// The directories of the host that a container can write to.
-#[derive(Debug, Default)]
-pub(super) struct WritableDirectories {
-    sources: BTreeSet<Identity>,
-    /// The sources and all directories above them.
-    ancestors: BTreeSet<Identity>,
-}
-
-impl WritableDirectories {
-    /// Blocks.
-    pub(super) fn of(mounts: &[MountPoint]) -> Self {
-        let mut directories = Self::default();
-        for mount in mounts.iter().filter(|mount| writes_to_host(mount)) {
-            let Ok(source) = fs::canonicalize(&mount.source) else {
-                continue;
-            };
-            if let Some(identity) = identity_of(&source) {
-                directories.sources.insert(identity);
-                directories.ancestors.extend(source.ancestors().filter_map(identity_of));
-            }
-        }
-        directories
-    }
-
-    /// Returns whether both containers can write to some directory.
-    pub(super) fn overlap(&self, other: &Self) -> bool {
-        !self.sources.is_disjoint(&other.ancestors) || !other.sources.is_disjoint(&self.ancestors)
-    }
-
-    /// Counts the directories that only one of the two containers mounts.
-    pub(super) fn differences(&self, other: &Self) -> usize {
-        self.sources.symmetric_difference(&other.sources).count()
-    }
-}
 
 pub(super) fn writes_to_host(mount: &MountPoint) -> bool {
     mount.writable && !is_tmpfs(mount)
@@ -114,30 +78,5 @@ pub(super) mod tests {
         assert!(is_same_directory(&parent.join("new"), &link.join("new")));
         assert!(!is_same_directory(&parent, &link.join("new")));
         assert!(!is_same_directory(&parent.join("1"), &parent.join("2")));
-    }
-
-    #[test]
-    fn only_writable_directories_overlap() {
-        let root = tempfile::tempdir().unwrap();
-        let mount = |name: &str| bind(&root.path().join(name), "/data");
-        for directory in ["db/main", "db/other"] {
-            fs::create_dir_all(root.path().join(directory)).unwrap();
-        }
-        symlink("db/main", root.path().join("link")).unwrap();
-        fs::write(root.path().join("localtime"), "").unwrap();
-        let overlap = |left: MountPoint, right: MountPoint| {
-            WritableDirectories::of(&[left]).overlap(&WritableDirectories::of(&[right]))
-        };
-
-        assert!(overlap(mount("db/main"), mount("link")));
-        assert!(overlap(mount("db"), mount("link")));
-        assert!(overlap(mount("link"), mount("db")));
-        assert!(!overlap(mount("db/main"), mount("db/other")));
-        assert!(!overlap(mount("localtime"), mount("localtime")));
-        let read_only = MountPoint {
-            writable: false,
-            ..mount("db")
-        };
-        assert!(!overlap(mount("db"), read_only));
     }
 }
