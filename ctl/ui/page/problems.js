@@ -80,7 +80,7 @@ export function problemStatus(problem) {
  * @param {Problem} problem
  */
 export function isEvent({ Rule }) {
-  return Rule === 'release' || Rule === 'failover';
+  return ['release', 'failover', 'node_address_changed'].includes(Rule);
 }
 
 /**

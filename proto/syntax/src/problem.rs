@@ -54,6 +54,8 @@ pub enum Rule {
     Release,
     /// A standby copy replaced lost data.
     Failover,
+    /// A node that serves routes has another address.
+    NodeAddressChanged,
     /// A rule of a newer release.
     #[default]
     #[serde(other)]
@@ -65,7 +67,7 @@ impl Rule {
     /// its end is not announced.
     #[must_use]
     pub fn is_event(self) -> bool {
-        matches!(self, Self::Release | Self::Failover)
+        matches!(self, Self::Release | Self::Failover | Self::NodeAddressChanged)
     }
 }
 

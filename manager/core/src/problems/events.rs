@@ -4,16 +4,18 @@
 //! completed before the swarm recorded events therefore never get one.
 
 use shoal_proto::model::{
-    Activity, BackupRecord, Problem, RevisionEntry, RevisionState, Rule, Service, Severity, StackRevision, SwitchCause,
-    Timestamp, UpdateState,
+    Activity, BackupRecord, Node, Problem, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service, Severity,
+    StackRevision, SubjectKind, SwitchCause, Timestamp, UpdateState,
 };
 
-use super::check::{problem, service_subject, stack_subject};
+use super::check::{problem, service_subject, stack_subject, subject};
 use super::data::data_subject;
 use super::lost_protection;
 use super::rollbacks::by_author;
 use super::spec_changes::{changes, short_image};
+use crate::names::display_name;
 use crate::predicates::update_state;
+use crate::routes;
 use crate::store::{Change, Difference, Tables};
 
 /// The advice of an event that asks for no action.
@@ -54,6 +56,10 @@ pub(super) fn of_change(tables: &Tables, change: &Change, now: Timestamp) -> Vec
             before: Some(old),
             after: Some(new),
         }) => events.extend(of_failover(tables, old, new)),
+        Change::Node(Difference {
+            before: Some(old),
+            after: Some(new),
+        }) => warnings.extend(of_address(tables, old, new, now)),
         _ => {}
     }
     for problem in warnings {
@@ -92,7 +98,10 @@ fn of_revision(tables: &Tables, revision: &StackRevision) -> Option<Event> {
     let StackRevision { stack, number, .. } = revision;
     let by = by_author(revision);
     let title = format!("Revision {number} of stack {stack} was released{by}{outcome}");
-    let cause = lines.join(" ");
+    let mut cause = lines.join(" ");
+    if let RevisionOrigin::Rollback(target) = revision.origin {
+        cause = format!("It is a rollback to revision {target}. {cause}");
+    }
     let since = revision.meta.created_at;
     let problem = problem(Rule::Release, stack_subject(stack), since, &title, &cause, NO_FIX);
     Some(Event {
@@ -164,6 +173,29 @@ fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp)
         problem: problem(Rule::Release, service_subject(after), since, &title, &cause, NO_FIX),
         has_failed,
     })
+}
+
+/// The swarm follows a node to its new address, but the visitors of its routes do not.
+fn of_address(tables: &Tables, before: &Node, after: &Node, now: Timestamp) -> Option<Problem> {
+    let old = &before.data_path_address;
+    let new = &after.data_path_address;
+    if old == new || old.is_empty() || tables.routed_hosts().next().is_none() {
+        return None;
+    }
+    if !routes::is_selected(&routes::settings(tables), after) {
+        return None;
+    }
+    let name = display_name(after);
+    let title = format!("The address of node {name} has changed");
+    let cause = format!(
+        "It was {old}, and is now {new}. The node serves routes, so visitors who are sent to the old address get no answer."
+    );
+    let fix = format!(
+        "Replace {old} with {new} in your DNS records or your load balancer, or give the host its earlier address again. \
+         If neither had that address, nothing is needed."
+    );
+    let node = subject(SubjectKind::Node, &after.id, &name);
+    Some(problem(Rule::NodeAddressChanged, node, now, &title, &cause, &fix))
 }
 
 fn of_failover(tables: &Tables, before: &BackupRecord, after: &BackupRecord) -> Option<Event> {

@@ -89,6 +89,8 @@ cases! {
         NodePressure => in_core,
         NodeCertificateExpiring => in_core,
         RootCertificateExpiring => in_core,
+        // Its fix is outside the swarm.
+        NodeAddressChanged => in_core,
     }
 }
 

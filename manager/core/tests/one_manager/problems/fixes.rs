@@ -6,7 +6,7 @@ use shoal_manager_core::Input;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{HealthReport, NodeDescription, NodePressure, Rule, ShippingFailure, UpdateOrder, Workload};
 
-use super::{SESSION, Swarm, WORKER_SESSION, node, on_worker, service, worker};
+use super::{SESSION, SITE, Swarm, WORKER_SESSION, node, on_worker, service, with_routes, worker};
 use crate::changes::change;
 use crate::host::description;
 
@@ -204,4 +204,38 @@ fn a_lost_node_without_data_is_retired() {
     swarm.wait(90);
     let rest = expect_fix(&mut swarm, Rule::NodeDown, &format!("`shoal node retire {}`", worker()));
     assert!(!rest.contains("abandon"), "{rest}");
+}
+
+#[test]
+fn node_address_changed() {
+    for (routes, events) in [(&[SITE][..], 1), (&[], 0)] {
+        let mut swarm = Swarm::new();
+        let mut spec = service("web", 1);
+        if !routes.is_empty() {
+            spec = with_routes(routes, spec);
+        }
+        swarm.create(spec);
+        for _ in 0..2 {
+            swarm.host.input(Input::SessionOpened {
+                node: worker(),
+                session: WORKER_SESSION,
+                description: Box::new(NodeDescription {
+                    format_version: FormatVersion::CURRENT,
+                    ..description()
+                }),
+                observed_address: [10, 0, 0, 12].into(),
+                data_path_address: None,
+            });
+            swarm.wait(10);
+        }
+        let mut records = swarm.records(true);
+        records.retain(|record| record.problem.rule == Rule::NodeAddressChanged);
+        assert_eq!(records.len(), events, "{records:?}");
+        for record in records {
+            assert!(
+                record.problem.fix.starts_with("Replace 10.0.0.2 with 10.0.0.12"),
+                "{record:?}"
+            );
+        }
+    }
 }
