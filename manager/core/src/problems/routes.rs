@@ -20,7 +20,7 @@ use super::task_fixes::logs_command;
 use super::{excuses, lost_pages, nodes, pauses, probes, rate_limits};
 use crate::limits::{
     ERROR_RATE_LINGERS, FIRST_CERTIFICATE_DELAY, PROBLEM_SLOW_PERIOD, ROUTE_DOWN_DELAY, ROUTE_DOWN_PERCENT,
-    ROUTE_EXPIRY_CRITICAL,
+    ROUTE_ESCALATION_PERCENT, ROUTE_EXPIRY_CRITICAL,
 };
 use crate::names::{node_name, utc};
 use crate::predicates::is_live;
@@ -158,8 +158,17 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     } else if is_known_down || has_failing_probe || most_fail {
         finding.delay = ROUTE_DOWN_DELAY;
         finding.problem.severity = Severity::Critical;
-    } else if error_rate.is_some_and(|rate| rate.percent >= ROUTE_DOWN_PERCENT) {
+    } else if error_rate.is_some_and(|rate| rate.percent >= critical_percent(tables, url)) {
         finding.problem.severity = Severity::Critical;
+    }
+}
+
+fn critical_percent(tables: &Tables, url: &str) -> u8 {
+    let record = tables.newest_problem_record(&format!("{}:{url}", Rule::RouteErrors));
+    if record.is_some_and(|record| record.end.is_none() && record.problem.severity == Severity::Warning) {
+        ROUTE_ESCALATION_PERCENT
+    } else {
+        ROUTE_DOWN_PERCENT
     }
 }
 

@@ -7,10 +7,10 @@ use shoal_manager_core::alerts::{Planner, Standing};
 use shoal_manager_core::problems::without_leader;
 use shoal_manager_core::{Input, explain};
 use shoal_proto::model::{
-    ActorKind, AlertChannelSpec, AlertRequest, ControlRequest, HealthReport, HostPause, Id, Mount, MountKind,
-    NodePressure, PathFaults, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RestartCondition,
-    RevisionId, Rule, Sensitive, ServiceMode, ServiceSpec, StackSpecs, TaskReport, TaskState, TaskStatus, VolumeReport,
-    Workload, container_id, short_container_id,
+    ActorKind, AlertChannelSpec, AlertRequest, ControlRequest, FailingRoute, HealthReport, HostPause, Id, Mount,
+    MountKind, NodePressure, PathFaults, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget,
+    RestartCondition, RevisionId, Rule, Sensitive, ServiceMode, ServiceSpec, Severity, StackSpecs, TaskReport,
+    TaskState, TaskStatus, VolumeReport, Workload, container_id, short_container_id,
 };
 
 use super::advice::{edit_web, probed};
@@ -687,4 +687,27 @@ fn a_scheduled_job_without_replicas_is_announced_and_completes_no_run() {
     let tables = swarm.host.plane.tables();
     let state = tables.service_named("web").unwrap().cron_state.as_ref().unwrap();
     assert!(state.runs.is_empty() && state.last_skipped.is_some(), "{state:?}");
+}
+
+#[test]
+fn a_steady_error_rate_near_one_half_gives_one_message() {
+    let mut swarm = Swarm::new();
+    swarm.create(with_routes(&[SITE], service("web", 1)));
+    for (error_percent, severity) in [
+        (45, Severity::Warning),
+        (55, Severity::Warning),
+        (80, Severity::Critical),
+    ] {
+        let mut report = HealthReport::default();
+        report.failing_routes.push(FailingRoute {
+            service: "web".to_owned(),
+            url: SITE.to_owned(),
+            error_percent,
+            is_down: false,
+            is_refused: false,
+        });
+        swarm.report(report);
+        swarm.wait(400);
+        assert_eq!(swarm.announced()[0].problem.severity, severity, "{error_percent}");
+    }
 }
