@@ -70,6 +70,13 @@ pub(super) fn has_other_tasks(before: &ServiceSpec, after: &ServiceSpec) -> bool
     restarted != after.task
 }
 
+/// The platforms follow from the image.
+fn has_other_placement(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    let mut placement = before.task.placement.clone();
+    placement.platforms.clone_from(&after.task.placement.platforms);
+    placement != after.task.placement
+}
+
 /// Returns the spec's image without its digest.
 pub(super) fn short_image(spec: &ServiceSpec) -> &str {
     spec.task.container.image.split('@').next().unwrap_or_default()
@@ -107,7 +114,7 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
         ("mounts", old.mounts != new.mounts),
         (secrets.as_str(), old.secrets_and_configs != new.secrets_and_configs),
         ("health check", old.health_check != new.health_check),
-        ("placement", before.task.placement != after.task.placement),
+        ("placement", has_other_placement(before, after)),
         ("ports", before.endpoint != after.endpoint),
         ("user", old.user != new.user || old.groups != new.groups),
         ("working directory", old.dir != new.dir),
