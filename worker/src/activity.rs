@@ -149,6 +149,7 @@ impl Window {
             load: self.load()?,
             wait: self.main_wait(),
             logged_error: self.logged_error,
+            logged_since: self.logged_error.and_then(|error| self.errors.first_logged(error)),
             mount_fault: self.mounts.fault().cloned(),
         })
     }

@@ -77,6 +77,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "another mongod instance is already running",
         ],
     ),
+    (LoggedError::EmptyLockFile, &["lock file \"postmaster.pid\" is empty"]),
     (
         LoggedError::Privilege,
         &["permission denied for ", "command denied to user"],
@@ -246,6 +247,8 @@ pub(crate) fn before_exit(log: &Path, exit: &ExitInfo) -> Option<LoggedError> {
 pub(crate) struct ErrorWatch {
     /// The errors that it logged steadily before the failure, as a health check can cause. `None` before the first read.
     routine: Option<BTreeSet<LoggedError>>,
+    /// The time of each error's earliest line in any read.
+    first_logged: BTreeMap<LoggedError, Timestamp>,
 }
 
 impl ErrorWatch {
@@ -255,9 +258,14 @@ impl ErrorWatch {
         for record in read_log_end(log, LOGGED_ERROR_BYTES).unwrap_or_default() {
             if let Some(error) = recognize(&String::from_utf8_lossy(&record.line)) {
                 errors.push((error, now.since(record.time)));
+                self.first_logged.entry(error).or_insert(record.time);
             }
         }
         self.most_frequent(&errors)
+    }
+
+    pub(crate) fn first_logged(&self, error: LoggedError) -> Option<Timestamp> {
+        self.first_logged.get(&error).copied()
     }
 
     /// `errors` have their ages.

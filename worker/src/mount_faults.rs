@@ -135,6 +135,9 @@ fn compare_with_host(mounted: &Path, source: &Path) -> Option<MountFaultKind> {
     let mounted = fs::metadata(mounted).ok().filter(fs::Metadata::is_dir)?;
     match fs::metadata(source) {
         Ok(current) if (current.dev(), current.ino()) == (mounted.dev(), mounted.ino()) => None,
+        // A link may have been switched on purpose.
+        Ok(_) if source.is_symlink() && mounted.nlink() > 0 => None,
+        Ok(current) if current.dev() != mounted.dev() => Some(MountFaultKind::Unmounted),
         Ok(_) => Some(MountFaultKind::Replaced),
         Err(error) if error.kind() == ErrorKind::NotFound => Some(MountFaultKind::Removed),
         Err(_) => None,
@@ -153,7 +156,10 @@ mod tests {
             fs::create_dir(path(directory)).unwrap();
             fs::write(path(directory).join("file"), "").unwrap();
         }
+        std::os::unix::fs::symlink("new", path("current")).unwrap();
         for (mounted, source, expected) in [
+            ("old", "current", None),
+            ("/proc", "old", Some(MountFaultKind::Unmounted)),
             ("old", "old", None),
             ("old", "new", Some(MountFaultKind::Replaced)),
             ("old", "gone", Some(MountFaultKind::Removed)),

@@ -46,7 +46,16 @@ pub enum LoggedError {
     DamagedData,
     IncompatibleData,
     DataInUse,
+    EmptyLockFile,
 
     #[serde(other)]
     Unknown,
+}
+
+impl LoggedError {
+    /// Returns whether a backup could repair it.
+    #[must_use]
+    pub fn may_mean_lost_data(self) -> bool {
+        matches!(self, Self::Schema | Self::MissingDatabase | Self::DamagedData)
+    }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{LoggedError, TaskId};
+use super::{LoggedError, TaskId, Timestamp};
 
 /// One task's last half minute.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +16,9 @@ pub struct TaskActivity {
     /// The error that the task keeps logging.
     #[serde(default)]
     pub logged_error: Option<LoggedError>,
+    /// The time of the earliest line with that error that the node has read.
+    #[serde(default)]
+    pub logged_since: Option<Timestamp>,
     #[serde(default)]
     pub mount_fault: Option<MountFault>,
 }
@@ -40,6 +43,8 @@ pub enum MountFaultKind {
     Unavailable,
     /// The host has another directory at the mount's source.
     Replaced,
+    /// The host has another file system there.
+    Unmounted,
     /// The host has nothing at the mount's source.
     Removed,
     #[serde(other)]

@@ -45,6 +45,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::DamagedData => "that files of the database are damaged or missing",
         LoggedError::IncompatibleData => "that the data is from another version of the database",
         LoggedError::DataInUse => "that another database server uses the same data",
+        LoggedError::EmptyLockFile => "that a crash has left PostgreSQL's lock file empty",
         LoggedError::Unknown => "an error",
     }
 }
@@ -138,6 +139,11 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
             "return to the image that wrote the data, and then upgrade as the database's manual says".to_owned()
         }
         LoggedError::DataInUse => for_data_in_use(spec),
+        // The command cannot delete the lock of a running server, which is not empty.
+        LoggedError::EmptyLockFile => format!(
+            "delete the empty file with `shoal service run {name} sh -c 'find \"$PGDATA\" -name postmaster.pid -empty \
+             -delete'`, or in the data directory on its node"
+        ),
         LoggedError::Unknown => format!("read `shoal service logs {name}`"),
     }
 }

@@ -57,14 +57,15 @@ pub(super) fn logged_cause(
         sentence(&remedy),
         logs_command(&link.service.spec.name)
     );
-    if may_lack_data(error) && onset.is_some() {
+    if error.may_mean_lost_data() && onset.is_some() {
         // If a server logs the error, another server's backup is of no use.
         let owners = match of_server {
             Some(logged) => vec![logged.link.service],
             None => [servers, &[site]].concat(),
         };
         // Only the server itself can tell that its data is at fault.
-        let damaged_since = of_server.and(onset);
+        let logged_since = of_server.and_then(|logged| logged.link.activity.logged_since);
+        let damaged_since = logged_since.zip(onset).map(|(logged, failed)| logged.min(failed));
         let mut restores = owners
             .iter()
             .filter_map(|owner| for_damaged_files(check.tables, &owner.spec.name, 1, damaged_since));
@@ -98,13 +99,6 @@ fn logged_by<'a>(check: &Check<'a>, service: &'a Service) -> Option<Logged<'a>> 
         let error = link.activity.logged_error?;
         (error != LoggedError::Unknown).then_some(Logged { link, error })
     })
-}
-
-fn may_lack_data(error: LoggedError) -> bool {
-    matches!(
-        error,
-        LoggedError::Schema | LoggedError::MissingDatabase | LoggedError::DamagedData
-    )
 }
 
 /// Returns whether a server logs this error about the requests of a client.

@@ -1,6 +1,6 @@
 //! Gives the cause and the fix for a failing site whose tasks, or whose servers' tasks, have a faulty mount.
 
-use shoal_proto::model::{MountFault, MountFaultKind, MountKind, Service};
+use shoal_proto::model::{LoggedError, MountFault, MountFaultKind, MountKind, Service};
 
 use super::check::Check;
 use super::task_fixes::{is_safe_to_paste, logs_command, restart_command};
@@ -42,18 +42,20 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<(Stri
             "is on a full file system",
             format!(
                 "Delete or move files there, or enlarge that disk.{}",
-                usage_command(name, fault, "-h")
+                usage_command(name, fault, "du -xh -d 1")
             ),
         ),
         MountFaultKind::NoInodes => (
             "is on a file system without free inodes, so no file can be created",
             format!(
                 "Delete files there, or move it to a file system with more inodes.{}",
-                usage_command(name, fault, "--inodes")
+                usage_command(name, fault, "df -i")
             ),
         ),
+        // The file system may be meant to be read-only.
+        MountFaultKind::ReadOnly if link.activity.logged_error != Some(LoggedError::ReadOnlyFiles) => return None,
         MountFaultKind::ReadOnly => (
-            "has become read-only",
+            "is on a read-only file system",
             format!(
                 "Look for disk errors with `dmesg` on {node}, and mount that disk writable again. Then run {restart}."
             ),
@@ -65,6 +67,12 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<(Stri
         MountFaultKind::Replaced => (
             "is a directory that has since been replaced on the host",
             format!("Give it the new directory with {restart}."),
+        ),
+        MountFaultKind::Unmounted => (
+            "is on another file system than the host now has at that path",
+            format!(
+                "Check with `findmnt` that {node} has the right disk there, and mount it if not. Only then run {restart}."
+            ),
         ),
         MountFaultKind::Removed => (
             "is a directory that has since been deleted or renamed on the host",
@@ -82,12 +90,10 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<(Stri
 }
 
 /// Returns a sentence that begins with a space. It is empty if the path cannot be pasted.
-fn usage_command(service: &str, fault: &MountFault, unit: &str) -> String {
+fn usage_command(service: &str, fault: &MountFault, command: &str) -> String {
     let target = &fault.target;
     if !is_safe_to_paste(target) || target.contains(' ') {
         return String::new();
     }
-    format!(
-        " `shoal service exec {service} du -x -d 1 {unit} {target}` shows where they are, if the image has that du."
-    )
+    format!(" `shoal service exec {service} {command} {target}` shows the usage.")
 }

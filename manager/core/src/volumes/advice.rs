@@ -344,6 +344,10 @@ pub(crate) fn for_damaged_files(
 pub(crate) fn for_failing_slot(tables: &Tables, task: &Task) -> Option<String> {
     let slot = tables.slot_tasks((task.service, Slot::of(task)));
     let ended = slot.iter().rev().filter(|task| task.status.state.is_terminal());
+    let error = ended.clone().next().and_then(|task| last_logged_error(task));
+    if error.is_some_and(|error| !error.may_mean_lost_data()) {
+        return None;
+    }
     let damaged = ended.take_while(|task| last_logged_error(task) == Some(LoggedError::DamagedData));
     // The history is short, so only the problem's record knows when a longer series began.
     let records = tables.problem_records().filter(|record| record.end.is_none());

@@ -247,6 +247,23 @@ fn the_message_for_a_host_that_was_shut_down_has_the_recovery_of_each_database()
 }
 
 #[test]
+fn a_restore_is_dated_for_damaged_data_and_left_out_for_another_known_error() {
+    for (image, has_restore) in [("logs-and-finds-damage", true), ("logs-and-exits", false)] {
+        let mut swarm = with_default_backups();
+        for _ in 0..2 {
+            end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+        }
+        let mut spec = swarm.host.plane.tables().service_named("shop_db").unwrap().spec.clone();
+        image.clone_into(&mut spec.task.container.image);
+        swarm.release(spec, false);
+        swarm.wait(200);
+        let fix = &swarm.announced()[0].problem.fix;
+        assert_eq!(fix.contains("backup restore"), has_restore, "{fix}");
+        assert_eq!(fix.contains("restore shop_db.1 --at 2023-"), has_restore, "{fix}");
+    }
+}
+
+#[test]
 fn the_message_for_a_stopped_daemon_offers_no_restore() {
     let mut swarm = with_default_backups();
     swarm.create(with_volume(on_worker(in_stack("bank", "db", service("db", 1)))));

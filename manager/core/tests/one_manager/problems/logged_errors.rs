@@ -13,11 +13,16 @@ use super::{SITE, Swarm, in_stack, on_manager, service};
 
 pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
     let code = if image == "logs-and-is-killed" { 137 } else { 1 };
+    let error = if image == "logs-and-finds-damage" {
+        LoggedError::DamagedData
+    } else {
+        LoggedError::OpenFiles
+    };
     TaskStatus {
         exit: Some(TaskExit {
             code,
             oom_killed: false,
-            logged_error: Some(LoggedError::OpenFiles),
+            logged_error: Some(error),
         }),
         ..TaskStatus::new(TaskState::Failed, "", now)
     }
@@ -51,6 +56,7 @@ fn fail_after(change: fn(&mut Swarm), logs: &[(&str, LoggedError)], mount_fault:
         });
         for (name, error) in logs.iter().filter(|(name, _)| observed(&swarm).contains(name)) {
             report.task_activity.push(TaskActivity {
+                logged_since: None,
                 mount_fault: mount_fault.cloned(),
                 task: task(&swarm, name).id,
                 load: TaskLoad::Idle,
@@ -109,11 +115,7 @@ fn the_fix_concerns_the_service_at_which_the_error_arises() {
 #[test]
 fn a_faulty_mount_is_named_in_place_of_the_error_that_it_causes() {
     for (kind, cause, command) in [
-        (
-            MountFaultKind::NoInodes,
-            "without free inodes",
-            "du -x -d 1 --inodes /data",
-        ),
+        (MountFaultKind::NoInodes, "without free inodes", "df -i /data"),
         (
             MountFaultKind::Replaced,
             "replaced on the host",

@@ -71,6 +71,7 @@ fn fail_with(swarm: &mut Swarm, fault: ProbeFault, services: &[(&str, TaskLoad, 
         });
         for (name, load, wait) in services.iter().filter(|(name, ..)| observed(swarm).contains(name)) {
             report.task_activity.push(TaskActivity {
+                logged_since: None,
                 mount_fault: None,
                 task: task(swarm, name).id,
                 load: *load,
