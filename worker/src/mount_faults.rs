@@ -18,7 +18,8 @@ use tokio::sync::Semaphore;
 
 use crate::limits::{MOUNT_CHECK_PERIOD, MOUNT_CHECKS_MAX, MOUNT_FULL_BYTES};
 
-/// The daemon may mount something else in place of these paths of the host, or their contents differ between namespaces.
+/// The daemon may mount something else in place of these paths of the host, or their contents differ between
+/// namespaces.
 const SPECIAL_SOURCES: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/var/lib/docker", "/var/run"];
 
 static CHECKS: Semaphore = Semaphore::const_new(MOUNT_CHECKS_MAX);

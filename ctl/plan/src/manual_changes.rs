@@ -15,8 +15,8 @@ pub fn undone_changes(release: &Revision, history: &[Revision]) -> Vec<String> {
     for service in release.services.iter().filter(|service| service.action == "create") {
         if let Some(number) = manual_removal(history, release.number, &service.name) {
             warnings.push(format!(
-                "WARNING: this release undoes the manual removal of {} (revision {number}); to keep it removed, take it \
-                 out of the Compose file",
+                "WARNING: this release undoes the manual removal of {} (revision {number}); to keep it removed, take \
+                 it out of the Compose file",
                 service.name
             ));
         }

@@ -1,4 +1,5 @@
-//! Reads the files of `shoal route import`, and finds those that Compose would merge although the user has not named them.
+//! Reads the files of `shoal route import`, and finds those that Compose would merge although the user has not named
+//! them.
 
 use std::path::{Path, PathBuf};
 
@@ -96,8 +97,8 @@ fn parse(path: &Path) -> Result<Value, Error> {
     Ok(document)
 }
 
-/// Returns whether a Compose file adds to the files of `stack`: Compose would merge it by default, or it has only a part
-/// of one of their services.
+/// Returns whether a Compose file adds to the files of `stack`: Compose would merge it by default, or it has only a
+/// part of one of their services.
 fn overrides(path: &Path, document: &Value, stack: &[PathBuf]) -> Result<bool, Error> {
     if missing_companions(stack)?
         .iter()

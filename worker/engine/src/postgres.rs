@@ -3,8 +3,8 @@
 //! PostgreSQL's lock file holds a process ID, and its second defence is a System V memory segment. Neither means anything
 //! in another container, so both servers would start and overwrite each other's commits.
 //!
-//! [`shared_ipc`] makes the segment visible, so that the second server exits, however it was started. [`claims`] does not
-//! even start a container that is certain to exit in that way, so that it can wait for the data instead.
+//! [`shared_ipc`] makes the segment visible, so that the second server exits, however it was started. [`claims`] does
+//! not even start a container that is certain to exit in that way, so that it can wait for the data instead.
 
 mod claims;
 mod command;

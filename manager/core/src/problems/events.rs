@@ -188,11 +188,12 @@ fn of_address(tables: &Tables, before: &Node, after: &Node, now: Timestamp) -> O
     let name = display_name(after);
     let title = format!("The address of node {name} has changed");
     let cause = format!(
-        "It was {old}, and is now {new}. The node serves routes, so visitors who are sent to the old address get no answer."
+        "It was {old}, and is now {new}. The node serves routes, so visitors who are sent to the old address get no \
+         answer."
     );
     let fix = format!(
-        "Replace {old} with {new} in your DNS records or your load balancer, or give the host its earlier address again. \
-         If neither had that address, nothing is needed."
+        "Replace {old} with {new} in your DNS records or your load balancer, or give the host its earlier address \
+         again. If neither had that address, nothing is needed."
     );
     let node = subject(SubjectKind::Node, &after.id, &name);
     Some(problem(Rule::NodeAddressChanged, node, now, &title, &cause, &fix))

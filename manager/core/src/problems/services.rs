@@ -284,8 +284,8 @@ fn relate_to_loss(tables: &Tables, finding: &mut Finding, loss: Option<Key>) {
     }
 }
 
-/// The service's container has probably outlived the daemon, so this advises nothing that starts it elsewhere without its
-/// latest data.
+/// The service's container has probably outlived the daemon, so this advises nothing that starts it elsewhere without
+/// its latest data.
 fn describe_stopped_daemon(finding: &mut Finding, node: &Node) {
     let name = display_name(node);
     let problem = &mut finding.problem;
@@ -296,9 +296,9 @@ fn describe_stopped_daemon(finding: &mut Finding, node: &Node) {
         nodes::shutdown_cause(node)
     );
     problem.fix = format!(
-        "Run `systemctl start shoald` on {name}. If the daemon does not start, `shoald --validate` shows an error in its \
-         configuration, and `systemctl status shoald` any other; if the unit is missing, install the package again. If the \
-         host is off, turn it on. Only if it is lost, follow `shoal explain {service}`."
+        "Run `systemctl start shoald` on {name}. If the daemon does not start, `shoald --validate` shows an error in \
+         its configuration, and `systemctl status shoald` any other; if the unit is missing, install the package \
+         again. If the host is off, turn it on. Only if it is lost, follow `shoal explain {service}`."
     );
 }
 

@@ -28,8 +28,8 @@ pub(super) struct LoggedCause {
     pub(super) fix: String,
 }
 
-/// `servers` are services of the site's own stack, whose viewers may learn their state. `onset` is when the site began to
-/// fail. It is `None` if a release is blamed, whose rollback costs less than a restore.
+/// `servers` are services of the site's own stack, whose viewers may learn their state. `onset` is when the site began
+/// to fail. It is `None` if a release is blamed, whose rollback costs less than a restore.
 pub(super) fn logged_cause(
     check: &Check<'_>,
     site: &Service,
@@ -80,7 +80,8 @@ pub(super) fn logged_cause(
     Some(LoggedCause { error, cause, fix })
 }
 
-/// Returns whether a new container or a lost connection cannot be behind the error, so that a recent restart is no suspect.
+/// Returns whether a new container or a lost connection cannot be behind the error, so that a recent restart is no
+/// suspect.
 pub(super) fn rules_out_restart(error: LoggedError) -> bool {
     matches!(
         error,

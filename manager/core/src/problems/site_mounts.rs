@@ -71,7 +71,8 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<(Stri
         MountFaultKind::Unmounted => (
             "is on another file system than the host now has at that path",
             format!(
-                "Check with `findmnt` that {node} has the right disk there, and mount it if not. Only then run {restart}."
+                "Check with `findmnt` that {node} has the right disk there, and mount it if not. Only then run \
+                 {restart}."
             ),
         ),
         MountFaultKind::Removed => (

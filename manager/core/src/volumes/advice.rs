@@ -311,8 +311,8 @@ fn how_to_recover(tables: &Tables, record: &Arc<BackupRecord>) -> Option<String>
     Some(format!(" For {}: {}.", record.subject(), ways.join("; ")))
 }
 
-/// Says how to restore a slot whose program exits or answers with errors. The latest backup may have the same damage, so
-/// the user must choose, unless the program has been reporting damage since a known time.
+/// Says how to restore a slot whose program exits or answers with errors. The latest backup may have the same damage,
+/// so the user must choose, unless the program has been reporting damage since a known time.
 pub(crate) fn for_damaged_files(
     tables: &Tables,
     service: &str,
@@ -327,9 +327,9 @@ pub(crate) fn for_damaged_files(
     let subject = record.subject();
     if let Some(since) = damaged_since {
         return Some(format!(
-            "if the log confirms that data is damaged or lost, `shoal backup restore {subject} --at {}` restores the last \
-             backup before the failures, and sets the present files aside, with all that was written after it; if the \
-             damage is older, choose a time from `shoal backup ls {subject}`",
+            "if the log confirms that data is damaged or lost, `shoal backup restore {subject} --at {}` restores the \
+             last backup before the failures, and sets the present files aside, with all that was written after it; if \
+             the damage is older, choose a time from `shoal backup ls {subject}`",
             utc(since)
         ));
     }

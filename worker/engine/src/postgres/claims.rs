@@ -105,8 +105,8 @@ impl DataDirectory {
     }
 }
 
-/// Rules out most pairs without I/O. Another task of a service, or a container with the same command, runs a server if the
-/// first does.
+/// Rules out most pairs without I/O. Another task of a service, or a container with the same command, runs a server if
+/// the first does.
 fn may_conflict(new: &ContainerRecord, other: &ContainerRecord) -> bool {
     let would_repeat_server = is_server(&new.config) || have_same_service(new, other) || new.command == other.command;
     let has_data = DataDirectory::from_settings(new).is_some() && other.mounts.iter().any(writes_to_host);

@@ -6,8 +6,8 @@ use super::command::SERVER;
 use crate::ps::list_processes;
 use crate::{ContainerView, RunState};
 
-/// Returns a link to the working directory of each of the container's server processes. That is the data directory, once
-/// the server has read its configuration. Each link's text is a path in the container. Blocks.
+/// Returns a link to the working directory of each of the container's server processes. That is the data directory,
+/// once the server has read its configuration. Each link's text is a path in the container. Blocks.
 pub(super) fn server_directories(view: &ContainerView) -> Vec<PathBuf> {
     let RunState::Running { pid, .. } = view.state else {
         return Vec::new();

@@ -1,7 +1,7 @@
 //! Gives one IPC namespace to the containers that have PostgreSQL's server program and can write to the same directory.
 //!
-//! A server keeps a System V memory segment attached while it runs, and another server that sees the segment of its data
-//! directory exits. Each container keeps its own `/dev/shm`, whose size is its own setting.
+//! A server keeps a System V memory segment attached while it runs, and another server that sees the segment of its
+//! data directory exits. Each container keeps its own `/dev/shm`, whose size is its own setting.
 
 use std::cmp::Reverse;
 use std::fs;
@@ -45,8 +45,8 @@ pub(crate) struct Turn<'a> {
     _lock: MutexGuard<'a, ()>,
 }
 
-/// Why another container's namespace is the right one, the best reason first. Namespaces cannot be merged, so a container
-/// that overlaps several must choose.
+/// Why another container's namespace is the right one, the best reason first. Namespaces cannot be merged, so a
+/// container that overlaps several must choose.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Reason {
     ServesNamedData,
