@@ -337,6 +337,7 @@ impl Creator {
         }
         planned.spec.resources.block_devices = block_devices(&stored.spec, &planned.record);
         self.write_run_files(id, stored, sandbox, links, &mut planned)?;
+        planned.record.options.may_run_postgres = self.postgres_ipc.may_run_server(&planned.record);
         let durability = self.record_durability(id);
         dir.save_record(&planned.record, durability)?;
         write_metadata(&dir, &planned.record);

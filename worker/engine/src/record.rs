@@ -91,6 +91,9 @@ pub struct ContainerOptions {
     /// The ID mappings of the latest run's user namespace; `None` for the host's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id_mappings: Option<IdMappings>,
+    /// The latest run has PostgreSQL's server program and a writable mount.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_run_postgres: bool,
 }
 
 impl ContainerOptions {

@@ -1,18 +1,19 @@
 //! Refuses to start a container that is certain to run a second PostgreSQL server on a data directory.
+//!
+//! It touches only the new container's file systems, so that one that hangs blocks no other database.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use shoal_fs::mount_table;
+
 use super::command::{data_directories, is_server};
-use super::paths::{is_same_directory, on_host, writes_to_host};
-use super::processes::server_directories;
+use super::locations::{Location, mount_table_of};
+use super::paths::{on_host, writes_to_host};
+use super::processes::served_directories;
 use crate::containers::Containers;
 use crate::threads::Threads;
-use crate::{ContainerError, ContainerRecord, ContainerView};
-
-/// `initdb` writes this file into the data directory.
-const VERSION_FILE: &str = "PG_VERSION";
+use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
 
 /// Docker's labels on the container of a service's task.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
@@ -22,8 +23,15 @@ const TASK_NAME_LABEL: &str = "com.docker.swarm.task.name";
 pub(crate) struct PostgresServers {
     containers: Arc<Containers>,
     threads: Threads,
-    /// The IDs of the containers with writable mounts that are being started, and so do not count as running yet.
-    starting: Mutex<Vec<String>>,
+    starting: Mutex<Vec<Starting>>,
+}
+
+/// A server that is being started, and so does not count as running yet.
+#[derive(Debug, Clone)]
+struct Starting {
+    id: String,
+    name: String,
+    data: Location,
 }
 
 /// Counts a server as running until it is dropped.
@@ -35,7 +43,7 @@ pub(crate) struct Claim<'a> {
 
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
-        self.servers.starting().retain(|id| *id != self.id);
+        self.servers.starting().retain(|server| server.id != self.id);
     }
 }
 
@@ -54,37 +62,57 @@ impl PostgresServers {
         if !record.mounts.iter().any(writes_to_host) {
             return Ok(None);
         }
-        // Of two servers that start at once, only the later one sees the other, so exactly one is refused.
-        let earlier = {
-            let mut starting = self.starting();
-            let earlier = starting.clone();
-            starting.push(record.id.clone());
-            earlier
-        };
-        let claim = Claim {
-            servers: self,
-            id: record.id.clone(),
-        };
+        let claim = self.claim_among_starting(record).await?;
         let mut others = self.containers.all();
-        others.retain(|view| view.state.is_running() || earlier.contains(&view.record.id));
-        others.retain(|view| may_conflict(record, &view.record));
+        others.retain(|view| view.state.is_running() && may_conflict(record, &view.record));
         if !others.is_empty() {
             let record = record.clone();
             let check = move |(): &()| others.iter().try_for_each(|other| check_against(&record, other));
             self.threads.run(&(), check).await?;
         }
-        Ok(Some(claim))
+        Ok(claim)
     }
 
-    fn starting(&self) -> MutexGuard<'_, Vec<String>> {
+    /// Of two servers that start at once, only the later one sees the other, so exactly one is refused.
+    async fn claim_among_starting(&self, record: &ContainerRecord) -> Result<Option<Claim<'_>>, ContainerError> {
+        if !is_server(&record.config) {
+            return Ok(None);
+        }
+        let Some(wanted) = DataDirectory::from_settings(record) else {
+            return Ok(None);
+        };
+        let locate = {
+            let wanted = wanted.clone();
+            move |(): &()| Ok::<_, ContainerError>(wanted.locate())
+        };
+        let Some(data) = self.threads.run(&(), locate).await? else {
+            return Ok(None);
+        };
+        let mut starting = self.starting();
+        if let Some(earlier) = starting.iter().find(|server| server.data == data) {
+            return Err(wanted.in_use_by(&earlier.name));
+        }
+        starting.push(Starting {
+            id: record.id.clone(),
+            name: record.name.clone(),
+            data,
+        });
+        Ok(Some(Claim {
+            servers: self,
+            id: record.id.clone(),
+        }))
+    }
+
+    fn starting(&self) -> MutexGuard<'_, Vec<Starting>> {
         self.starting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A data directory in a writable mount.
+#[derive(Clone)]
 struct DataDirectory {
     /// The name of the volume or the mount's path on the host, for messages.
-    location: String,
+    description: String,
     on_host: PathBuf,
 }
 
@@ -92,16 +120,29 @@ impl DataDirectory {
     /// `path` is a path in the container.
     fn of(record: &ContainerRecord, path: &Path) -> Option<Self> {
         let (mount, on_host) = on_host(path, &record.mounts)?;
-        let location = match &mount.name {
+        let description = match &mount.name {
             Some(volume) => format!("volume {volume}"),
             None => mount.source.display().to_string(),
         };
-        mount.writable.then_some(Self { location, on_host })
+        mount.writable.then_some(Self { description, on_host })
     }
 
     fn from_settings(record: &ContainerRecord) -> Option<Self> {
         let paths = data_directories(&record.config);
         paths.iter().find_map(|path| Self::of(record, path))
+    }
+
+    /// Blocks.
+    fn locate(&self) -> Option<Location> {
+        Location::of_host_path(&self.on_host, &mount_table::read().ok()?)
+    }
+
+    fn in_use_by(&self, container: &str) -> ContainerError {
+        let conflict = format!(
+            "container {container} already runs PostgreSQL on the data in {}",
+            self.description
+        );
+        ContainerError::DataInUse { conflict }
     }
 }
 
@@ -115,34 +156,30 @@ fn may_conflict(new: &ContainerRecord, other: &ContainerRecord) -> bool {
 
 /// Blocks.
 fn check_against(new: &ContainerRecord, other: &ContainerView) -> Result<(), ContainerError> {
-    let server_path = directory_of_running_server(other);
-    let used = match &server_path {
-        Some(path) => DataDirectory::of(&other.record, path),
-        None if is_server(&other.record.config) => DataDirectory::from_settings(&other.record),
-        None => None,
+    let RunState::Running { pid, .. } = other.state else {
+        return Ok(());
     };
-    let wanted = match &server_path {
+    let table = mount_table_of(pid);
+    let served = served_directories(other, &table);
+    let mut used: Vec<Location> = served.iter().map(|data| data.location.clone()).collect();
+    // Its entry point may still be creating the database.
+    if is_server(&other.record.config) {
+        let named = data_directories(&other.record.config);
+        used.extend(named.iter().filter_map(|path| Location::of(path, &table)));
+    }
+    let wanted = match served.first() {
         // Whatever chose the directory of the old task will choose it again.
-        Some(path) if is_replacement(new, &other.record) && !is_server(&new.config) => DataDirectory::of(new, path),
+        Some(data) if is_replacement(new, &other.record) && !is_server(&new.config) => {
+            DataDirectory::of(new, &data.path)
+        }
         Some(_) | None => DataDirectory::from_settings(new),
     };
-    let (Some(used), Some(wanted)) = (used, wanted) else {
-        return Ok(());
-    };
-    if !is_same_directory(&used.on_host, &wanted.on_host) {
-        return Ok(());
+    if let Some(wanted) = wanted
+        && wanted.locate().is_some_and(|location| used.contains(&location))
+    {
+        return Err(wanted.in_use_by(&other.record.name));
     }
-    let conflict = format!(
-        "container {} already runs PostgreSQL on the data in {}",
-        other.record.name, wanted.location
-    );
-    Err(ContainerError::DataInUse { conflict })
-}
-
-/// Returns the data directory of the container's server, as a path in the container. Blocks.
-fn directory_of_running_server(view: &ContainerView) -> Option<PathBuf> {
-    let mut links = server_directories(view).into_iter();
-    fs::read_link(links.find(|link| link.join(VERSION_FILE).exists())?).ok()
+    Ok(())
 }
 
 fn is_replacement(new: &ContainerRecord, old: &ContainerRecord) -> bool {

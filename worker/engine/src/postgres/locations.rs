@@ -29,6 +29,12 @@ impl Location {
         })
     }
 
+    /// The path may have links, and need not exist yet. Blocks on its file system.
+    pub(super) fn of_host_path(path: &Path, host: &[MountEntry]) -> Option<Self> {
+        let resolve = |ancestor: &Path| Some(fs::canonicalize(ancestor).ok()?.join(path.strip_prefix(ancestor).ok()?));
+        Self::of(&path.ancestors().find_map(resolve)?, host)
+    }
+
     fn of_mount(mount: &MountEntry) -> Self {
         Self {
             device: mount.device.clone(),
@@ -90,6 +96,20 @@ mod tests {
 
     use super::*;
     use crate::postgres::paths::tests::bind;
+
+    #[test]
+    fn a_directory_is_recognized_by_any_path() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("db")).unwrap();
+        symlink("db", root.path().join("link")).unwrap();
+        let host = mount_table::read().unwrap();
+        let locate = |path: &str| Location::of_host_path(&root.path().join(path), &host).unwrap();
+
+        assert_eq!(locate("db"), locate("link"));
+        assert_eq!(locate("db/new"), locate("link/new"));
+        assert_ne!(locate("db"), locate("link/new"));
+        assert_ne!(locate("db/1"), locate("db/2"));
+    }
 
     #[test]
     fn a_directory_is_shared_whichever_part_is_mounted() {

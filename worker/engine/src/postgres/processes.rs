@@ -1,20 +1,38 @@
-//! Finds the PostgreSQL servers of a running container.
+//! Finds the PostgreSQL servers of a running container, without touching its file systems.
 
+use std::fs;
 use std::path::PathBuf;
 
+use shoal_fs::mount_table::MountEntry;
+
 use super::command::SERVER;
+use super::locations::{Location, WritableDirectories};
 use crate::ps::list_processes;
 use crate::{ContainerView, RunState};
 
-/// Returns a link to the working directory of each of the container's server processes. That is the data directory,
-/// once the server has read its configuration. Each link's text is a path in the container. Blocks.
-pub(super) fn server_directories(view: &ContainerView) -> Vec<PathBuf> {
+/// The data directory of a server.
+pub(super) struct ServedDirectory {
+    /// The path in the server's container.
+    pub(super) path: PathBuf,
+    pub(super) location: Location,
+}
+
+/// Returns the working directories of the container's server processes, as far as they are in writable mounts. A server
+/// enters its data directory once it has read its configuration. `table` is the container's own. Blocks.
+pub(super) fn served_directories(view: &ContainerView, table: &[MountEntry]) -> Vec<ServedDirectory> {
     let RunState::Running { pid, .. } = view.state else {
         return Vec::new();
     };
+    let writable = WritableDirectories::of_running(table);
     let processes = list_processes(&view.record.id, pid).unwrap_or_default();
-    let servers = processes.iter().filter(|process| process.name == SERVER);
-    servers
-        .map(|server| PathBuf::from(format!("/proc/{}/cwd", server.pid)))
-        .collect()
+    let mut served = Vec::new();
+    for server in processes.iter().filter(|process| process.name == SERVER) {
+        if let Ok(path) = fs::read_link(format!("/proc/{}/cwd", server.pid))
+            && let Some(location) = Location::of(&path, table)
+            && writable.contain(&location)
+        {
+            served.push(ServedDirectory { path, location });
+        }
+    }
+    served
 }

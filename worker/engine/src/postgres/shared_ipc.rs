@@ -19,7 +19,7 @@ use super::command::data_directories;
 use super::installation::Files;
 use super::locations::{Location, WritableDirectories, mount_table_of};
 use super::paths::{on_host, writes_to_host};
-use super::processes::server_directories;
+use super::processes::served_directories;
 use crate::base::Base;
 use crate::containers::Containers;
 use crate::keeper::runtime_id;
@@ -27,6 +27,9 @@ use crate::plan::ContainerPlan;
 use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
 
 const SHM: &str = "/dev/shm";
+
+/// `initdb` writes this file into the data directory.
+const VERSION_FILE: &str = "PG_VERSION";
 
 #[derive(Debug)]
 pub(crate) struct SharedIpc {
@@ -40,8 +43,7 @@ pub(crate) struct SharedIpc {
 pub(crate) struct Turn<'a> {
     shared: &'a SharedIpc,
     directories: WritableDirectories,
-    /// The data directory that the container's settings name.
-    named_data: Option<Location>,
+    own_data: Option<Location>,
     _lock: MutexGuard<'a, ()>,
 }
 
@@ -49,7 +51,9 @@ pub(crate) struct Turn<'a> {
 /// container that overlaps several must choose.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Reason {
-    ServesNamedData,
+    ServesOwnData,
+    /// It runs no server yet, and can write to the new container's data.
+    MayServeOwnData,
     ServesWritableData,
     /// It runs no server yet, and shares this many directories.
     MayServe(Reverse<usize>),
@@ -67,29 +71,25 @@ impl SharedIpc {
     /// Returns `None` for a container that cannot start a server on mounted data, or that has chosen another's IPC
     /// namespace. Blocks.
     pub(crate) fn take_turn(&self, planned: &ContainerPlan) -> Option<Turn<'_>> {
-        if planned.spec.namespaces.ipc != Namespace::New || !self.may_run_server(&planned.record) {
+        if planned.spec.namespaces.ipc != Namespace::New || !planned.record.options.may_run_postgres {
             return None;
         }
         // A mount that hangs must do so before the lock is taken.
         let record = &planned.record;
         let host = mount_table::read().unwrap_or_default();
-        let locate = |path: &PathBuf| {
-            let (_, on_host) = on_host(path, &record.mounts)?;
-            Location::of(&fs::canonicalize(on_host).ok()?, &host)
-        };
         Some(Turn {
             shared: self,
             directories: WritableDirectories::of_planned(&record.mounts, &host),
-            named_data: data_directories(&record.config).iter().find_map(locate),
+            own_data: likely_data(record).and_then(|path| Location::of_host_path(&path, &host)),
             _lock: self.turns.lock().unwrap_or_else(PoisonError::into_inner),
         })
     }
 
-    fn may_run_server(&self, record: &ContainerRecord) -> bool {
+    /// Blocks on the container's mounts. The result is stored, so that no other container's start has to search them.
+    pub(crate) fn may_run_server(&self, record: &ContainerRecord) -> bool {
         if !record.mounts.iter().any(writes_to_host) {
             return false;
         }
-        // An image can only be missing or unreadable for a container that already runs. Its mounts are still searched.
         let image = self.images.inspect(&record.image_id);
         let layers = image.and_then(|image| self.images.layers(&image.id));
         let files = Files {
@@ -139,20 +139,33 @@ impl Turn<'_> {
         if shared == 0 || !is_isolated_from_host(pid) {
             return None;
         }
-        let paths = server_directories(other).into_iter().flat_map(fs::read_link);
-        let mut served: Vec<Location> = paths.filter_map(|path| Location::of(&path, &table)).collect();
-        // A server that has just started is still in the working directory of its container.
-        served.retain(|location| writable.contain(location));
-        if served.iter().any(|location| Some(location) == self.named_data.as_ref()) {
-            Some(Reason::ServesNamedData)
-        } else if served.iter().any(|location| self.directories.contain(location)) {
+        let served = served_directories(other, &table);
+        let own_data = self.own_data.as_ref();
+        let is_idle = served.is_empty() && other.record.options.may_run_postgres;
+        if served.iter().any(|data| Some(&data.location) == own_data) {
+            Some(Reason::ServesOwnData)
+        } else if served.iter().any(|data| self.directories.contain(&data.location)) {
             Some(Reason::ServesWritableData)
-        } else if served.is_empty() && self.shared.may_run_server(&other.record) {
+        } else if is_idle && own_data.is_some_and(|data| writable.contain(data)) {
+            Some(Reason::MayServeOwnData)
+        } else if is_idle {
             Some(Reason::MayServe(Reverse(shared)))
         } else {
             None
         }
     }
+}
+
+/// Returns the host's path of the directory on which the container would most likely start a server. Its settings may
+/// name a directory that a script does not use, so a mount with a database counts for more. Blocks.
+fn likely_data(record: &ContainerRecord) -> Option<PathBuf> {
+    let named = data_directories(&record.config);
+    let named = named.iter().find_map(|path| on_host(path, &record.mounts));
+    let named = named.map(|(_, path)| path);
+    let mounts = record.mounts.iter().filter(|mount| writes_to_host(mount));
+    let mut candidates = named.iter().chain(mounts.map(|mount| &mount.source));
+    let with_database = candidates.find(|path| path.join(VERSION_FILE).exists()).cloned();
+    with_database.or(named)
 }
 
 /// The keeper may not have noticed the exit yet, and then the new process fails to enter the namespace.
