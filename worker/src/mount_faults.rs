@@ -140,7 +140,14 @@ fn compare_with_host(mounted: &Path, source: &Path) -> Option<MountFaultKind> {
         Ok(_) if source.is_symlink() && mounted.nlink() > 0 => None,
         Ok(current) if current.dev() != mounted.dev() => Some(MountFaultKind::Unmounted),
         Ok(_) => Some(MountFaultKind::Replaced),
-        Err(error) if error.kind() == ErrorKind::NotFound => Some(MountFaultKind::Removed),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let parent = source.ancestors().find_map(|path| fs::metadata(path).ok())?;
+            if parent.dev() == mounted.dev() {
+                Some(MountFaultKind::Removed)
+            } else {
+                Some(MountFaultKind::Unmounted)
+            }
+        }
         Err(_) => None,
     }
 }
@@ -161,6 +168,7 @@ mod tests {
         for (mounted, source, expected) in [
             ("old", "current", None),
             ("/proc", "old", Some(MountFaultKind::Unmounted)),
+            ("/proc", "old/uploads", Some(MountFaultKind::Unmounted)),
             ("old", "old", None),
             ("old", "new", Some(MountFaultKind::Replaced)),
             ("old", "gone", Some(MountFaultKind::Removed)),
