@@ -9,7 +9,8 @@ use shoal_engine::{ExitInfo, LogRecord, read_log_end};
 use shoal_proto::model::{LoggedError, Timestamp};
 
 use crate::limits::{
-    LOGGED_ERROR_AGE_MAX, LOGGED_ERROR_BYTES, LOGGED_ERROR_LAST_LINES, LOGGED_ERROR_REPEATS, ROUTINE_ERROR_MINUTES,
+    ERROR_SERIES_BYTES, ERROR_SERIES_GAP, LOGGED_ERROR_AGE_MAX, LOGGED_ERROR_BYTES, LOGGED_ERROR_LAST_LINES,
+    LOGGED_ERROR_REPEATS, ROUTINE_ERROR_MINUTES,
 };
 
 /// The messages of the C library, of common runtimes and of common databases, in lower case. `*` stands for any text.
@@ -247,7 +248,7 @@ pub(crate) fn before_exit(log: &Path, exit: &ExitInfo) -> Option<LoggedError> {
 pub(crate) struct ErrorWatch {
     /// The errors that it logged steadily before the failure, as a health check can cause. `None` before the first read.
     routine: Option<BTreeSet<LoggedError>>,
-    /// The time of each error's earliest line in any read.
+    /// When the series of each error began, for those that may mean lost data.
     first_logged: BTreeMap<LoggedError, Timestamp>,
 }
 
@@ -258,10 +259,14 @@ impl ErrorWatch {
         for record in read_log_end(log, LOGGED_ERROR_BYTES).unwrap_or_default() {
             if let Some(error) = recognize(&String::from_utf8_lossy(&record.line)) {
                 errors.push((error, now.since(record.time)));
-                self.first_logged.entry(error).or_insert(record.time);
             }
         }
-        self.most_frequent(&errors)
+        let error = self.most_frequent(&errors)?;
+        if error.may_mean_lost_data() && !self.first_logged.contains_key(&error) {
+            let records = read_log_end(log, ERROR_SERIES_BYTES).unwrap_or_default();
+            self.first_logged.insert(error, start_of_series(&records, error, now));
+        }
+        Some(error)
     }
 
     pub(crate) fn first_logged(&self, error: LoggedError) -> Option<Timestamp> {
@@ -289,6 +294,20 @@ impl ErrorWatch {
     }
 }
 
+/// Returns the time of the earliest line with this error that no long gap separates from the present.
+fn start_of_series(records: &[LogRecord], error: LoggedError, now: Timestamp) -> Timestamp {
+    let mut start = now;
+    for record in records.iter().rev() {
+        if start.since(record.time) > ERROR_SERIES_GAP {
+            break;
+        }
+        if has_error(&normalized(&String::from_utf8_lossy(&record.line)), error) {
+            start = record.time;
+        }
+    }
+    start
+}
+
 /// An error that many other lines have followed did not end the program. The lines of a stack trace do not count.
 fn last_error(records: &[LogRecord]) -> Option<LoggedError> {
     let mut lines = records.iter().collect::<Vec<_>>();
@@ -309,12 +328,23 @@ fn last_error(records: &[LogRecord]) -> Option<LoggedError> {
 }
 
 fn recognize(line: &str) -> Option<LoggedError> {
-    // A log in JSON escapes the quotes of its messages.
-    let line = line.to_ascii_lowercase().replace("\\\"", "\"");
+    let line = normalized(line);
     let (error, _) = PHRASES
         .iter()
         .find(|(_, phrases)| phrases.iter().any(|phrase| has_phrase(&line, phrase)))?;
     Some(*error)
+}
+
+/// Is much faster than [`recognize`], for the search of a long log.
+fn has_error(line: &str, error: LoggedError) -> bool {
+    let rows = PHRASES.iter().filter(|(other, _)| *other == error);
+    rows.flat_map(|(_, phrases)| *phrases)
+        .any(|phrase| has_phrase(line, phrase))
+}
+
+/// A log in JSON escapes the quotes of its messages.
+fn normalized(line: &str) -> String {
+    line.to_ascii_lowercase().replace("\\\"", "\"")
 }
 
 fn has_phrase(line: &str, phrase: &str) -> bool {
@@ -402,5 +432,16 @@ mod tests {
         let for_long = every(20, 600, LoggedError::Lock);
         let found = watch.most_frequent(&[health_checks, for_long].concat());
         assert_eq!(found, Some(LoggedError::Lock));
+    }
+
+    #[test]
+    fn a_series_of_errors_reaches_back_to_its_last_long_gap() {
+        let at = |minutes: u64| Timestamp::default() + Duration::from_secs(minutes * 60);
+        let error = r#"ERROR:  relation "orders" does not exist"#;
+        let mut records = lines(&[error, "checkpoint", error, "checkpoint", error].join("\n"));
+        for (record, minutes) in records.iter_mut().zip([0, 450, 500, 520, 540]) {
+            record.time = at(minutes);
+        }
+        assert_eq!(start_of_series(&records, LoggedError::Schema, at(541)), at(500));
     }
 }

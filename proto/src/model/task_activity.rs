@@ -16,7 +16,7 @@ pub struct TaskActivity {
     /// The error that the task keeps logging.
     #[serde(default)]
     pub logged_error: Option<LoggedError>,
-    /// The time of the earliest line with that error that the node has read.
+    /// When the task began to log that error, if it may mean lost data.
     #[serde(default)]
     pub logged_since: Option<Timestamp>,
     #[serde(default)]
