@@ -14,6 +14,21 @@ pub(crate) fn display_name(node: &Node) -> String {
     }
 }
 
+/// Quotes a value if necessary, because an administrator may paste the suggested command into a shell.
+///
+/// A deployer chooses the value, so single quotes and control characters become `?`. The `shlex` crate would keep
+/// control characters, on which a terminal acts even inside quotes.
+pub(crate) fn shell_word(value: &str) -> String {
+    let is_plain = value
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte));
+    if is_plain {
+        return value.to_owned();
+    }
+    let harmless = value.replace(|character: char| character == '\'' || character.is_control(), "?");
+    format!("'{harmless}'")
+}
+
 /// Returns the display name of a node, or its ID if the node is unknown.
 pub(crate) fn node_name(tables: &Tables, node: NodeId) -> String {
     tables

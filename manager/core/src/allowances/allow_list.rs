@@ -24,6 +24,7 @@ use super::{capability, is_allowed};
 use crate::labels::backups::bind_source;
 use crate::labels::routes::effective_routes;
 use crate::limits::CONFINED_SERVICE_NAME_LENGTH;
+use crate::names::shell_word;
 use crate::store::Tables;
 
 /// The most problems that one refusal lists.
@@ -606,21 +607,6 @@ fn is_free(object: Object, key: &str) -> bool {
     let is_allowed =
         label::find(key).is_some_and(|row| row.objects.contains(&object) && row.deployer == Deployer::Allowed);
     is_allowed || !key.starts_with(label::PREFIX)
-}
-
-/// Quotes a value if necessary, because an administrator may paste the suggested command into a shell.
-///
-/// A deployer chooses the value, so single quotes and control characters become `?`. The `shlex` crate would keep
-/// control characters, on which a terminal acts even inside quotes.
-fn shell_word(value: &str) -> String {
-    let is_plain = value
-        .bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/".contains(&byte));
-    if is_plain {
-        return value.to_owned();
-    }
-    let harmless = value.replace(|character: char| character == '\'' || character.is_control(), "?");
-    format!("'{harmless}'")
 }
 
 /// Appends the text, unless the list is full or has it already.

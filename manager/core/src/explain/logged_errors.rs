@@ -6,6 +6,7 @@
 use shoal_proto::model::{LoggedError, ServiceSpec, UpdateOrder};
 
 use super::remedies::{in_compose_file, more_processes};
+use crate::names::shell_word;
 
 /// The lowest limit of open files that a remedy advises. It is the kernel's default hard limit, which any node can grant.
 const OPEN_FILES_MIN: i64 = 4096;
@@ -139,13 +140,24 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
             "return to the image that wrote the data, and then upgrade as the database's manual says".to_owned()
         }
         LoggedError::DataInUse => for_data_in_use(spec),
-        // The command cannot delete the lock of a running server, which is not empty.
-        LoggedError::EmptyLockFile => format!(
-            "delete the empty file with `shoal service run {name} sh -c 'find \"$PGDATA\" -name postmaster.pid -empty \
-             -delete'`, or in the data directory on its node"
-        ),
+        LoggedError::EmptyLockFile => for_empty_lock_file(spec),
         LoggedError::Unknown => format!("read `shoal service logs {name}`"),
     }
+}
+
+/// The command cannot delete the lock of a running server, which is not empty. It uses only what POSIX requires of `find`.
+fn for_empty_lock_file(spec: &ServiceSpec) -> String {
+    let mounts = spec.task.container.mounts.iter().filter(|mount| !mount.read_only);
+    let targets: Vec<String> = mounts.map(|mount| shell_word(&mount.target)).collect();
+    if targets.is_empty() {
+        return "delete postmaster.pid in the data directory".to_owned();
+    }
+    format!(
+        "delete the empty file with `shoal service run {} find {} -name postmaster.pid -size 0 -exec rm {{}} +`, or in \
+         the data directory on its node",
+        spec.name,
+        targets.join(" ")
+    )
 }
 
 /// A program that reaches the default limit almost certainly leaks.

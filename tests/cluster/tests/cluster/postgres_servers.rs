@@ -172,11 +172,42 @@ fn only_containers_that_could_serve_the_same_data_share_an_ipc_namespace() {
     swarm.cli_ok("rm -f first");
     assert_eq!(start("third", container), first);
 
+    // A container that could serve the same data goes before one that shares more of the other directories.
+    let backups = "-v backups:/backups -v archive:/archive";
+    start(
+        "sidecar",
+        &format!("{backups} {}", container.replace("src=rows", "src=spare")),
+    );
+    assert_eq!(start("both", &format!("{backups} {container}")), first);
+
     // Each of these may choose a partner that is just exiting.
-    swarm.cli_ok("rm -f host second third");
+    swarm.cli_ok("rm -f host second third both");
     for milliseconds in 0..40 {
         swarm.cli_ok(&format!("run -d --rm {container} usleep {milliseconds}000"));
     }
+}
+
+#[test]
+fn the_fix_for_an_empty_lock_file_works() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let databases = Databases::new(swarm, &registry.push_shell("shell", "1"));
+    let Databases { swarm, container, .. } = &databases;
+    swarm.cli_ok("swarm update --alert-delay 1s");
+    swarm.cli_ok(&format!(
+        "service create -d --name db --restart-delay 100ms {container} postgres"
+    ));
+    databases.query("db", "create table numbers as select 1 as n");
+    swarm.cli_ok("service scale db=0");
+    wait_until_eq("the containers", TIMEOUT, &String::new(), || swarm.cli_ok("ps -q"));
+    let lock_file = swarm.hosts[0].data_root().join("volumes/rows/_data/db/postmaster.pid");
+    fs::write(lock_file, "").expect("failed to write the lock file");
+    swarm.cli_ok("service scale --detach db=1");
+
+    let fix = "shoal service run db find /data -name postmaster.pid -size 0 -exec rm {} +";
+    databases.wait_for_text("status", fix);
+    swarm.cli_ok(fix.trim_start_matches("shoal "));
+    assert_eq!(databases.query("db", "select n from numbers"), "1");
 }
 
 #[test]
