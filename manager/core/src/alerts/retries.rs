@@ -21,6 +21,7 @@ pub(super) struct RefusedNews {
     refused_at: BTreeMap<(ProblemId, Announced), Option<Timestamp>>,
     /// The last error of each record that still has news, even if its end has replaced the refused start.
     errors: BTreeMap<ProblemId, Arc<str>>,
+    /// Counts only the retries that have waited, so that the backoff grows with time and not with the amount of news.
     refusals: u32,
     next_retry: Timestamp,
 }
@@ -76,8 +77,10 @@ impl RefusedNews {
         Some(error.as_ref())
     }
 
-    /// Once a retry has succeeded, the receiver may have recovered, so the rest is sent together like other news.
+    /// The receiver may have recovered, so the next retry is due. Once one has succeeded, the rest is sent together like
+    /// other news.
     pub(super) fn accepted(&mut self, message: &Message) {
+        self.next_retry = Timestamp(0);
         if message.is_news() && message.records.iter().any(|news| self.refused_at.contains_key(news)) {
             self.refused_at.clear();
             self.refusals = 0;
@@ -89,10 +92,12 @@ impl RefusedNews {
         let was_alone = message.records.len() == 1;
         for news in &message.records {
             self.errors.insert(news.0, Arc::clone(&error));
-            self.refused_at.insert(*news, was_alone.then_some(now));
+            let earlier = self.refused_at.insert(*news, was_alone.then_some(now));
+            if earlier.flatten().is_some() {
+                self.refusals = self.refusals.saturating_add(1);
+            }
         }
         self.next_retry = now + DELIVERY_BACKOFF.delay(self.refusals);
-        self.refusals = self.refusals.saturating_add(1);
     }
 }
 

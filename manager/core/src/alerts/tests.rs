@@ -837,6 +837,18 @@ fn an_unclear_error_blocks_no_other_message_and_an_outage_ends_with_few() {
 }
 
 #[test]
+fn a_short_outage_delays_much_news_only_briefly() {
+    let mut swarm = Swarm::new();
+    swarm.broken.push(("ops", failure_of(FailureScope::Unclear)));
+    for number in 0..8 {
+        swarm.start(&problem(Rule::CrashLoop, &format!("web{number}"), None));
+    }
+    assert!(swarm.run(30).is_empty());
+    swarm.broken.clear();
+    assert_eq!(swarm.run(30).concat().matches('+').count(), 8);
+}
+
+#[test]
 fn an_unclear_error_for_a_deferred_mail_delays_no_news() {
     let mut swarm = Swarm::new();
     swarm.broken.push(("bad", defers_bob(None)));
