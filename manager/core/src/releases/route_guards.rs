@@ -40,7 +40,7 @@ enum Effect {
 #[must_use]
 pub fn guard_warnings(current: &ServiceSpec, earlier: Option<&ServiceSpec>) -> Vec<String> {
     let mut warnings = Vec::new();
-    if let Some((route, key)) = removed_guarded_route(current, earlier) {
+    for (route, key) in removed_guarded_routes(current, earlier) {
         warnings.push(format!(
             "WARNING: this rollback removes the route {route} of {}, which has the label {key}; a wider route may then \
              serve its requests without that protection",
@@ -65,7 +65,7 @@ pub fn guard_warnings(current: &ServiceSpec, earlier: Option<&ServiceSpec>) -> V
 /// Returns a label without which a rollback might let more visitors in. A site that returns to its earlier sign-in
 /// service still requires a sign-in.
 pub(crate) fn lost_access_guard<'a>(current: &'a ServiceSpec, earlier: Option<&'a ServiceSpec>) -> Option<&'a str> {
-    if let Some((_, key)) = removed_guarded_route(current, earlier) {
+    if let Some((_, key)) = removed_guarded_routes(current, earlier).first() {
         return Some(key);
     }
     for (key, effect) in undone_guards(current, earlier) {
@@ -88,7 +88,7 @@ pub(crate) fn reverted_guards(tables: &Tables, released: &ServiceSpec, earlier: 
         .map(|(key, _)| key)
         .collect();
     keys.retain(|key| is_access_guard(key));
-    if let Some((route, key)) = removed_guarded_route(released, earlier) {
+    for (route, key) in removed_guarded_routes(released, earlier) {
         let mut on_host = tables.host_services(&route.host);
         if earlier.is_some() || on_host.any(|(other, ..)| other.spec.name != released.name) {
             keys.insert(key);
@@ -119,12 +119,14 @@ fn is_access_guard(key: &str) -> bool {
     guard(key).is_some_and(|option| ACCESS_GUARDS.contains(&option.row.key))
 }
 
-/// Returns a route that the rollback takes from a service with a guard of access, and that guard. A wider route of
-/// another service may then get its requests.
-fn removed_guarded_route<'a>(current: &'a ServiceSpec, earlier: Option<&ServiceSpec>) -> Option<(Route, &'a str)> {
-    let key = current.labels.keys().find(|key| is_access_guard(key))?;
-    let route = missing_routes(current, earlier).into_iter().next()?;
-    Some((route, key))
+/// Returns the routes that the rollback takes from a service with a guard of access, each with that guard. A wider route
+/// of another service may then get their requests.
+fn removed_guarded_routes<'a>(current: &'a ServiceSpec, earlier: Option<&ServiceSpec>) -> Vec<(Route, &'a str)> {
+    let Some(key) = current.labels.keys().find(|key| is_access_guard(key)) else {
+        return Vec::new();
+    };
+    let routes = missing_routes(current, earlier);
+    routes.into_iter().map(|route| (route, key.as_str())).collect()
 }
 
 /// Warns of each host that a release's changed services leave without any route, as after a wrong variable. An alert
@@ -282,6 +284,16 @@ mod tests {
             );
             assert_eq!(lost_access_guard(&guarded, earlier.as_ref()).is_some(), is_removed);
         }
+    }
+
+    #[test]
+    fn each_removed_route_is_named() {
+        let mut guarded = routed("basic-auth=users");
+        guarded
+            .labels
+            .insert(label::ROUTE.to_owned(), "a.com:80,b.com/admin:80".to_owned());
+        let warnings = guard_warnings(&guarded, None);
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
     }
 
     #[test]
