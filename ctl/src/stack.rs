@@ -47,6 +47,6 @@ pub(crate) use command::StackCommand;
 pub(crate) use compose_command::ComposeArgs;
 pub(crate) use down::{DownArgs, down};
 pub(crate) use load::{FileFlags, config, read_document};
-pub(crate) use project::companions_of;
+pub(crate) use project::{companions_of, is_same_file};
 use shoal_plan::select;
 pub(crate) use up::{UpArgs, up};

@@ -43,20 +43,18 @@ impl ImportArgs {
     fn import(&self, running: &[Service]) -> Result<u8, Error> {
         let files = ImportFiles::new(&self.files, &self.traefik)?;
         let mut conversion = self.convert(running, &files)?;
-        // Such a file may be meant only for development, so it is not merged unasked.
-        for (companion, extended) in files.with_each_companion()? {
-            let other = self.convert(running, &extended);
+        // An override may be meant only for development, so none is merged unasked.
+        let mut warnings = Vec::new();
+        for alternative in files.alternatives()? {
+            let other = self.convert(running, &alternative.files);
             let is_same = |other: Conversion| {
                 other.document == conversion.document && other.warnings.len() <= conversion.warnings.len()
             };
             if !other.is_ok_and(is_same) {
-                conversion.warnings.push(format!(
-                    "Compose also merges {}, which would change the result: if the deployment uses it, name it right \
-                     after its main file, and in the same way.",
-                    companion.display()
-                ));
+                warnings.push(alternative.warning);
             }
         }
+        conversion.warnings.extend(warnings);
         if let Some(path) = files.env_file() {
             conversion.notes.push(format!(
                 "The variables of {} were used. `stack deploy` ignores that file: if you deploy with it, compare the \

@@ -10,7 +10,7 @@ use shoal_traefik::Setup;
 
 use crate::failure::CommandError;
 use crate::limits::SPEC_BYTES_MAX;
-use crate::stack::{companions_of, read_document};
+use crate::stack::{companions_of, is_same_file, read_document};
 
 #[derive(Clone, Default)]
 pub(super) struct ImportFiles {
@@ -20,6 +20,34 @@ pub(super) struct ImportFiles {
     others: Vec<Vec<PathBuf>>,
     /// Traefik's own configuration.
     traefik: Vec<Value>,
+}
+
+/// A combination of the files that the user may have meant.
+pub(super) struct Alternative {
+    pub(super) files: ImportFiles,
+    /// To print if it gives another result.
+    pub(super) warning: String,
+}
+
+impl Alternative {
+    fn with_companion(files: ImportFiles, companion: &Path) -> Self {
+        let warning = format!(
+            "Compose also merges {}, which would change the result: if the deployment uses it, name it too, in Compose's \
+             order and in the same way as its main file.",
+            companion.display()
+        );
+        Self { files, warning }
+    }
+
+    fn with_override(files: ImportFiles, earlier: &Path, later: &Path) -> Self {
+        let earlier = earlier.display();
+        let later = later.display();
+        let warning = format!(
+            "{later} may be an override of {earlier}, which would change the result: if it is, pass the output of \
+             `shoal stack config -c {earlier} -c {later}` instead; otherwise give each file its own `name:`."
+        );
+        Self { files, warning }
+    }
 }
 
 impl ImportFiles {
@@ -33,15 +61,22 @@ impl ImportFiles {
             let document = parse(path)?;
             if !document["services"].is_object() {
                 files.traefik.push(document);
-            } else if let Some(stack) = files.others.last_mut()
-                && overrides(path, &document, stack)?
-            {
-                stack.push(path.clone());
+            } else if let Some(index) = files.stack_overridden_by(path, &document)? {
+                files.others[index].push(path.clone());
             } else {
                 files.others.push(vec![path.clone()]);
             }
         }
         Ok(files)
+    }
+
+    fn stack_overridden_by(&self, path: &Path, document: &Value) -> Result<Option<usize>, Error> {
+        for (index, stack) in self.others.iter().enumerate().rev() {
+            if overrides(path, document, stack)? {
+                return Ok(Some(index));
+            }
+        }
+        Ok(None)
     }
 
     pub(super) fn add_to(&self, setup: &mut Setup) -> Result<(), Error> {
@@ -57,22 +92,30 @@ impl ImportFiles {
         Ok(())
     }
 
-    /// Returns each file that Compose would merge by default and that is missing, with these files extended by it.
-    pub(super) fn with_each_companion(&self) -> Result<Vec<(PathBuf, Self)>, Error> {
-        let mut variants = Vec::new();
+    /// Returns the other ways in which the deployment may combine its files.
+    pub(super) fn alternatives(&self) -> Result<Vec<Alternative>, Error> {
+        let mut alternatives = Vec::new();
         for companion in missing_companions(&self.own)? {
             let mut files = self.clone();
             files.own.push(companion.clone());
-            variants.push((companion, files));
+            alternatives.push(Alternative::with_companion(files, &companion));
         }
         for (index, stack) in self.others.iter().enumerate() {
             for companion in missing_companions(stack)? {
                 let mut files = self.clone();
                 files.others[index].push(companion.clone());
-                variants.push((companion, files));
+                alternatives.push(Alternative::with_companion(files, &companion));
+            }
+            for (later_index, later) in self.others.iter().enumerate().skip(index + 1) {
+                if may_be_one_stack(&read_document(stack)?, &read_document(later)?) {
+                    let mut files = self.clone();
+                    files.others.remove(later_index);
+                    files.others[index].extend_from_slice(later);
+                    alternatives.push(Alternative::with_override(files, &stack[0], &later[0]));
+                }
             }
         }
-        Ok(variants)
+        Ok(alternatives)
     }
 
     /// Returns the `.env` of the converted stack, if it has one.
@@ -112,6 +155,16 @@ fn overrides(path: &Path, document: &Value, stack: &[PathBuf]) -> Result<bool, E
     Ok(services.any(|(key, service)| is_partial(service) && !earlier["services"][key].is_null()))
 }
 
+fn may_be_one_stack(one: &Value, other: &Value) -> bool {
+    let names = one["name"].as_str().zip(other["name"].as_str());
+    let has_other_name = names.is_some_and(|(one, other)| one != other);
+    let mut keys = one["services"]
+        .as_object()
+        .into_iter()
+        .flat_map(|services| services.keys());
+    !has_other_name && keys.any(|key| !other["services"][key].is_null())
+}
+
 fn missing_companions(stack: &[PathBuf]) -> Result<Vec<PathBuf>, Error> {
     let Some(main) = stack.first() else {
         return Ok(Vec::new());
@@ -119,8 +172,4 @@ fn missing_companions(stack: &[PathBuf]) -> Result<Vec<PathBuf>, Error> {
     let mut companions = companions_of(main)?;
     companions.retain(|companion| !stack.iter().any(|file| is_same_file(file, companion)));
     Ok(companions)
-}
-
-fn is_same_file(one: &Path, other: &Path) -> bool {
-    matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
 }

@@ -378,22 +378,26 @@ fn default_files(start: &Path) -> Vec<PathBuf> {
     }
 }
 
-/// Returns the files that Compose would merge into `main` if the user named none: those of `COMPOSE_FILE`, or else the
-/// default override.
+/// Returns the files that Compose would merge with `main` if the user named none, in the working directory or in that of
+/// `main`: those of a `COMPOSE_FILE` that lists it, or else the default override. They may include `main`.
 pub(crate) fn companions_of(main: &Path) -> Result<Vec<PathBuf>, Error> {
-    let directory = FileFlags::of_file(main).directory()?;
-    let env_files = env_files(&[], &directory, &environment())?;
-    let variables = Reader::default().variables(&env_files, &environment())?;
-    let Some(list) = variables.get("COMPOSE_FILE").filter(|list| !list.is_empty()) else {
-        return Ok(Vec::from_iter(default_override(main)));
-    };
-    let mut listed = list
-        .split(path_separator(&variables))
-        .map(|name| main.with_file_name(name));
-    if listed.next().is_none_or(|first| first.file_name() != main.file_name()) {
-        return Ok(Vec::new());
+    let own_directory = main.parent().unwrap_or(Path::new(""));
+    for directory in [Path::new(""), own_directory] {
+        let env_files = env_files(&[], directory, &environment())?;
+        let variables = Reader::default().variables(&env_files, &environment())?;
+        let list = variables.get("COMPOSE_FILE").map_or("", String::as_str);
+        let names = list.split(path_separator(&variables));
+        let listed: Vec<PathBuf> = names.map(|name| directory.join(name)).collect();
+        // An exported list may be meant for another project, whose main file has the same name.
+        if listed.iter().all(|file| file.is_file()) && listed.iter().any(|file| is_same_file(file, main)) {
+            return Ok(listed);
+        }
     }
-    Ok(listed.collect())
+    Ok(Vec::from_iter(default_override(main)))
+}
+
+pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
+    matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
 }
 
 /// Returns the file that Compose would merge into `main`, if it has a default name.

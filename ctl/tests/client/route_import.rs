@@ -622,11 +622,21 @@ fn a_guard_in_an_override_file_is_merged_or_reported() {
 fn only_an_unread_file_that_changes_the_result_is_reported() {
     let main = json!({"services": app("routers.site.rule=Host(`a.test`)")}).to_string();
     let guard = "services: {app: {deploy: {labels: [traefik.http.routers.site.middlewares=lan@file]}}}";
-    for (overlay, code) in [(guard, 2), ("services: {app: {environment: [DEBUG=traefik]}}", 0)] {
+    for (list, overlay, code) in [
+        ("main.yaml:prod.yaml", guard, 2),
+        ("prod.yaml:./main.yaml", guard, 2),
+        (
+            "main.yaml:prod.yaml",
+            "services: {app: {environment: [DEBUG=traefik]}}",
+            0,
+        ),
+        ("main.yaml:of-another-project.yaml", guard, 0),
+    ] {
+        let variables = format!("COMPOSE_FILE={list}");
         let files = [
             ("main.yaml", main.as_str()),
             ("prod.yaml", overlay),
-            (".env", "COMPOSE_FILE=main.yaml:prod.yaml"),
+            (".env", &variables),
             ("static.yml", ENTRY_POINTS),
         ];
         let outcome = run_with_files(&files, "main.yaml --traefik static.yml --traefik dynamic.yml");
@@ -658,6 +668,16 @@ services:
         "{}",
         outcome.notes
     );
+
+    // With an image, the file might be another stack's.
+    let overlay = overlay.replace("{deploy", "{image: traefik, deploy");
+    let outcome = run_with_files(
+        &[("stack.yml", &main), ("edge.yml", edge), ("prod.yml", &overlay)],
+        "stack.yml --traefik edge.yml --traefik prod.yml --traefik dynamic.yml",
+    );
+    assert_eq!(outcome.code, 2);
+    let warning = "prod.yml may be an override of edge.yml";
+    assert!(outcome.notes.contains(warning), "{}", outcome.notes);
 }
 
 #[test]
@@ -667,7 +687,7 @@ fn a_backend_is_not_mistaken_for_another_stacks_sign_in_service() {
         .as_array_mut()
         .unwrap()
         .push("traefik.enable=true".into());
-    services["gate"] = json!({"image": "backend"});
+    services["gate"] = json!({"image": "backend", "deploy": {"labels": ["traefik.enable=false"]}});
     let other = "{name: idp, services: {gate: {image: idp}}}";
     let outcome = run(
         &services,

@@ -72,7 +72,7 @@ pub(crate) fn forward_auth(route: &mut Route, settings: &Settings, config: &Conf
     // A service of the same stack is named by its key in the file, and any other by its full name.
     let name = match config.service_named(host) {
         // A sign-in service has pages of its own. One without a router may not even be on Traefik's network.
-        Some(service) if service.is_own && !service.has_traefik_labels() && config.has_other_service(host) => {
+        Some(service) if service.is_own && !service.has_router() && config.has_other_service(host) => {
             return Err(Obstacle(format!(
                 "its sign-in service {host} may be this stack's or another's: write the full name in the address"
             )));

@@ -246,7 +246,6 @@ impl Config {
     /// Returns the service that Traefik reaches at a host name. If several have that name, it returns the one in the
     /// converted stack, or `None` if that leaves no single service.
     pub(crate) fn service_named(&self, host: &str) -> Option<&Service> {
-        let host = host.strip_prefix("tasks.").unwrap_or(host);
         let mut found: Vec<&Service> = self.services.iter().filter(|service| service.is_named(host)).collect();
         if found.len() > 1 {
             found.retain(|service| service.is_own);

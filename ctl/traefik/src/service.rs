@@ -139,7 +139,16 @@ impl Service {
         self.key == other.key && may_be_same_stack && is_incomplete
     }
 
-    pub(crate) fn has_traefik_labels(&self) -> bool {
+    /// Returns whether its labels define a router, and do not hide it from Traefik.
+    pub(crate) fn has_router(&self) -> bool {
+        let mut labels = self.container_labels.iter().chain(&self.service_labels);
+        let is_disabled = labels
+            .clone()
+            .any(|(key, value)| key == "traefik.enable" && value.eq_ignore_ascii_case("false"));
+        !is_disabled && labels.any(|(key, _)| key.starts_with("traefik.http.routers."))
+    }
+
+    fn has_traefik_labels(&self) -> bool {
         self.has_unread_labels(&Settings::new())
     }
 
@@ -230,6 +239,7 @@ impl Service {
     }
 
     pub(crate) fn is_named(&self, host: &str) -> bool {
+        let host = host.strip_prefix("tasks.").unwrap_or(host);
         self.key == host || self.name == host || self.aliases.iter().any(|alias| alias == host)
     }
 }
