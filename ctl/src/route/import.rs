@@ -20,6 +20,9 @@ pub(crate) struct ImportArgs {
     /// Convert this running stack (default: the services outside stacks)
     #[arg(long, value_name = "string", conflicts_with = "files")]
     stack: Option<String>,
+    /// Read the variables of the FILEs from this file instead of .env
+    #[arg(long, value_name = "list", requires = "files")]
+    env_file: Vec<PathBuf>,
     /// Also read Traefik's static or dynamic YAML file, or the Compose file that runs it
     #[arg(long, value_name = "list")]
     traefik: Vec<PathBuf>,
@@ -41,7 +44,7 @@ impl ImportArgs {
     }
 
     fn import(&self, running: &[Service]) -> Result<u8, Error> {
-        let files = ImportFiles::new(&self.files, &self.traefik)?;
+        let files = ImportFiles::new(&self.files, &self.env_file, &self.traefik)?;
         let mut conversion = self.convert(running, &files)?;
         // An override may be meant only for development, so none is merged unasked.
         let mut warnings = Vec::new();
@@ -55,7 +58,15 @@ impl ImportArgs {
             }
         }
         conversion.warnings.extend(warnings);
-        if let Some(path) = files.env_file() {
+        if conversion.reads_directory {
+            for path in files.unnamed_dynamic_files() {
+                conversion.warnings.push(format!(
+                    "Traefik reads a whole directory, and {} may guard these hosts: add it with --traefik.",
+                    path.display()
+                ));
+            }
+        }
+        for path in files.default_env_files()? {
             conversion.notes.push(format!(
                 "The variables of {} were used. `stack deploy` ignores that file: if you deploy with it, compare the \
                  result with that of --stack.",
@@ -81,6 +92,7 @@ fn print_conversion(conversion: &Conversion) -> Result<u8, Error> {
         notes,
         warnings,
         routers,
+        reads_directory: _,
     } = conversion;
     let print_notes = || {
         for text in notes {

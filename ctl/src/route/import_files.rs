@@ -1,6 +1,7 @@
-//! Reads the files of `shoal route import`, and finds those that Compose would merge although the user has not named
-//! them.
+//! Reads the files of `shoal route import`, and finds the other ways in which the deployment may combine them.
 
+use std::collections::BTreeSet;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -10,119 +11,187 @@ use shoal_traefik::Setup;
 
 use crate::failure::CommandError;
 use crate::limits::SPEC_BYTES_MAX;
-use crate::stack::{companions_of, is_same_file, read_document};
+use crate::stack::document::{Deployment, Document, contains_file};
+
+/// How a line begins that opens a section of Traefik's dynamic configuration, in YAML or TOML.
+const DYNAMIC_SECTIONS: [&str; 6] = ["http:", "tcp:", "tls:", "[http", "[tcp", "[tls"];
 
 #[derive(Clone, Default)]
 pub(super) struct ImportFiles {
-    /// The Compose files of the converted stack. There are none if it is running.
-    own: Vec<PathBuf>,
-    /// The Compose files of each other stack.
-    others: Vec<Vec<PathBuf>>,
+    /// The Compose files of each stack. The first is the converted one, which has none if it is running.
+    stacks: Vec<Vec<PathBuf>>,
+    /// The files that replace the converted stack's `.env`.
+    env_files: Vec<PathBuf>,
     /// Traefik's own configuration.
-    traefik: Vec<Value>,
+    traefik: Vec<(PathBuf, Value)>,
+    /// An unset variable that gets a made-up value.
+    assumed: Option<String>,
 }
 
-/// A combination of the files that the user may have meant.
+/// An input that the user may have meant.
 pub(super) struct Alternative {
     pub(super) files: ImportFiles,
     /// To print if it gives another result.
     pub(super) warning: String,
 }
 
-impl Alternative {
-    fn with_companion(files: ImportFiles, companion: &Path) -> Self {
-        let warning = format!(
-            "Compose also merges {}, which would change the result: if the deployment uses it, name it too, in Compose's \
-             order and in the same way as its main file.",
-            companion.display()
-        );
-        Self { files, warning }
-    }
-
-    fn with_override(files: ImportFiles, earlier: &Path, later: &Path) -> Self {
-        let earlier = earlier.display();
-        let later = later.display();
-        let warning = format!(
-            "{later} may be an override of {earlier}, which would change the result: if it is, pass the output of \
-             `shoal stack config -c {earlier} -c {later}` instead; otherwise give each file its own `name:`."
-        );
-        Self { files, warning }
-    }
-}
-
 impl ImportFiles {
     /// Each of the files in `traefik` is a Compose file or Traefik's own configuration.
-    pub(super) fn new(own: &[PathBuf], traefik: &[PathBuf]) -> Result<Self, Error> {
+    pub(super) fn new(own: &[PathBuf], env_files: &[PathBuf], traefik: &[PathBuf]) -> Result<Self, Error> {
         let mut files = Self {
-            own: own.to_vec(),
+            stacks: vec![own.to_vec()],
+            env_files: env_files.to_vec(),
             ..Self::default()
         };
         for path in traefik {
             let document = parse(path)?;
-            if !document["services"].is_object() {
-                files.traefik.push(document);
-            } else if let Some(index) = files.stack_overridden_by(path, &document)? {
-                files.others[index].push(path.clone());
+            if !document["services"].is_object() && document["include"].is_null() {
+                files.traefik.push((path.clone(), document));
+            } else if let Some(index) = files.stack_of(path, &document)? {
+                files.stacks[index].push(path.clone());
             } else {
-                files.others.push(vec![path.clone()]);
+                files.stacks.push(vec![path.clone()]);
             }
         }
         Ok(files)
     }
 
-    fn stack_overridden_by(&self, path: &Path, document: &Value) -> Result<Option<usize>, Error> {
-        for (index, stack) in self.others.iter().enumerate().rev() {
-            if overrides(path, document, stack)? {
+    /// Returns the other stack to which a Compose file adds: Compose would merge them by default, or the file has only
+    /// a part of one of the stack's services.
+    fn stack_of(&self, path: &Path, document: &Value) -> Result<Option<usize>, Error> {
+        let is_partial = |service: &Value| ["image", "build", "extends"].iter().all(|key| service[key].is_null());
+        for (index, stack) in self.stacks.iter().enumerate().skip(1).rev() {
+            let usual = Deployment::with_any_of(&[stack[0].clone(), path.to_owned()])?.files;
+            let earlier = self.document(index)?.value;
+            let mut services = document["services"].as_object().into_iter().flatten();
+            let extends_service =
+                services.any(|(key, service)| is_partial(service) && !earlier["services"][key].is_null());
+            if extends_service || (contains_file(&usual, &stack[0]) && contains_file(&usual, path)) {
                 return Ok(Some(index));
             }
         }
         Ok(None)
     }
 
+    /// Returns the indexes of the stacks that have files.
+    fn indexes(&self) -> impl Iterator<Item = usize> {
+        (0..self.stacks.len()).filter(|index| !self.stacks[*index].is_empty())
+    }
+
+    fn document(&self, index: usize) -> Result<Document, Error> {
+        let env_files: &[PathBuf] = if index == 0 { &self.env_files } else { &[] };
+        Document::read(&self.stacks[index], env_files, self.assumed.as_deref())
+    }
+
     pub(super) fn add_to(&self, setup: &mut Setup) -> Result<(), Error> {
-        if !self.own.is_empty() {
-            setup.add_converted_file(&read_document(&self.own)?);
+        for index in self.indexes() {
+            let document = self.document(index)?.value;
+            if index == 0 {
+                setup.add_converted_file(&document);
+            } else {
+                setup.add_other_file(&document);
+            }
         }
-        for stack in &self.others {
-            setup.add_other_file(&read_document(stack)?);
-        }
-        for document in &self.traefik {
+        for (_, document) in &self.traefik {
             setup.add_traefik_file(document);
         }
         Ok(())
     }
 
-    /// Returns the other ways in which the deployment may combine its files.
     pub(super) fn alternatives(&self) -> Result<Vec<Alternative>, Error> {
         let mut alternatives = Vec::new();
-        for companion in missing_companions(&self.own)? {
-            let mut files = self.clone();
-            files.own.push(companion.clone());
-            alternatives.push(Alternative::with_companion(files, &companion));
+        let mut unset = BTreeSet::new();
+        for index in self.indexes() {
+            alternatives.push(self.with_usual_files(index)?);
+            alternatives.extend(self.with_later_stack_merged(index)?);
+            unset.extend(self.document(index)?.unset);
         }
-        for (index, stack) in self.others.iter().enumerate() {
-            for companion in missing_companions(stack)? {
-                let mut files = self.clone();
-                files.others[index].push(companion.clone());
-                alternatives.push(Alternative::with_companion(files, &companion));
-            }
-            for (later_index, later) in self.others.iter().enumerate().skip(index + 1) {
-                if may_be_one_stack(&read_document(stack)?, &read_document(later)?) {
-                    let mut files = self.clone();
-                    files.others.remove(later_index);
-                    files.others[index].extend_from_slice(later);
-                    alternatives.push(Alternative::with_override(files, &stack[0], &later[0]));
-                }
-            }
+        alternatives.retain(|alternative| alternative.files.stacks != self.stacks);
+        for name in unset {
+            let warning = format!(
+                "the variable {name} is not set, and its value may change the result: set it as the deployment does."
+            );
+            let mut files = self.clone();
+            files.assumed = Some(name);
+            alternatives.push(Alternative { files, warning });
         }
         Ok(alternatives)
     }
 
-    /// Returns the `.env` of the converted stack, if it has one.
-    pub(super) fn env_file(&self) -> Option<PathBuf> {
-        let path = self.own.first()?.with_file_name(".env");
-        path.is_file().then_some(path)
+    /// Gives a stack the files that Compose would choose, in their order, and then its other files.
+    fn with_usual_files(&self, index: usize) -> Result<Alternative, Error> {
+        let named = &self.stacks[index];
+        let mut usual = Deployment::with_any_of(named)?.files;
+        let names: Vec<String> = usual.iter().map(|file| file.display().to_string()).collect();
+        let warning = format!(
+            "Compose would merge {}, which changes the result: name those files in that order, or set COMPOSE_FILE to \
+             the ones that the deployment uses.",
+            names.join(" and then ")
+        );
+        let others: Vec<PathBuf> = named
+            .iter()
+            .filter(|file| !contains_file(&usual, file))
+            .cloned()
+            .collect();
+        usual.extend(others);
+        let mut files = self.clone();
+        files.stacks[index] = usual;
+        Ok(Alternative { files, warning })
     }
+
+    fn with_later_stack_merged(&self, index: usize) -> Result<Vec<Alternative>, Error> {
+        let mut alternatives = Vec::new();
+        if index == 0 {
+            return Ok(alternatives);
+        }
+        let document = self.document(index)?.value;
+        for later in index + 1..self.stacks.len() {
+            if !may_be_one_stack(&document, &self.document(later)?.value) {
+                continue;
+            }
+            let warning = format!(
+                "{} and {} define the same service, and merging them changes the result: if they are one stack, list \
+                 both in COMPOSE_FILE; otherwise give each its own `name:`.",
+                self.stacks[index][0].display(),
+                self.stacks[later][0].display()
+            );
+            let mut files = self.clone();
+            let overrides = files.stacks.remove(later);
+            files.stacks[index].extend(overrides);
+            alternatives.push(Alternative { files, warning });
+        }
+        Ok(alternatives)
+    }
+
+    /// Returns the files from which the converted stack's variables come, unless the user has named them.
+    pub(super) fn default_env_files(&self) -> Result<Vec<PathBuf>, Error> {
+        if self.stacks[0].is_empty() || !self.env_files.is_empty() {
+            return Ok(Vec::new());
+        }
+        Ok(self.document(0)?.env_files)
+    }
+
+    /// Returns the files with dynamic configuration that lie beside Traefik's named files, and were not named.
+    pub(super) fn unnamed_dynamic_files(&self) -> BTreeSet<PathBuf> {
+        let named: Vec<PathBuf> = self.traefik.iter().map(|(path, _)| path.clone()).collect();
+        let mut unnamed = BTreeSet::new();
+        for path in named.iter().filter(|path| has_dynamic_configuration(path)) {
+            let entries = fs::read_dir(path.with_file_name(".")).into_iter().flatten().flatten();
+            unnamed.extend(entries.map(|entry| path.with_file_name(entry.file_name())));
+        }
+        unnamed.retain(|path| !contains_file(&named, path) && has_dynamic_configuration(path));
+        unnamed
+    }
+}
+
+fn has_dynamic_configuration(path: &Path) -> bool {
+    let extension = path.extension().unwrap_or_default();
+    if !["yml", "yaml", "toml"].iter().any(|known| extension == *known) || !path.is_file() {
+        return false;
+    }
+    let text = input::read_text(path, SPEC_BYTES_MAX).unwrap_or_default();
+    let opens_section = |line: &str| DYNAMIC_SECTIONS.iter().any(|start| line.starts_with(start));
+    text.lines().any(opens_section)
 }
 
 fn parse(path: &Path) -> Result<Value, Error> {
@@ -140,21 +209,6 @@ fn parse(path: &Path) -> Result<Value, Error> {
     Ok(document)
 }
 
-/// Returns whether a Compose file adds to the files of `stack`: Compose would merge it by default, or it has only a
-/// part of one of their services.
-fn overrides(path: &Path, document: &Value, stack: &[PathBuf]) -> Result<bool, Error> {
-    if missing_companions(stack)?
-        .iter()
-        .any(|companion| is_same_file(companion, path))
-    {
-        return Ok(true);
-    }
-    let earlier = read_document(stack)?;
-    let is_partial = |service: &Value| ["image", "build", "extends"].iter().all(|key| service[key].is_null());
-    let mut services = document["services"].as_object().into_iter().flatten();
-    Ok(services.any(|(key, service)| is_partial(service) && !earlier["services"][key].is_null()))
-}
-
 fn may_be_one_stack(one: &Value, other: &Value) -> bool {
     let names = one["name"].as_str().zip(other["name"].as_str());
     let has_other_name = names.is_some_and(|(one, other)| one != other);
@@ -163,13 +217,4 @@ fn may_be_one_stack(one: &Value, other: &Value) -> bool {
         .into_iter()
         .flat_map(|services| services.keys());
     !has_other_name && keys.any(|key| !other["services"][key].is_null())
-}
-
-fn missing_companions(stack: &[PathBuf]) -> Result<Vec<PathBuf>, Error> {
-    let Some(main) = stack.first() else {
-        return Ok(Vec::new());
-    };
-    let mut companions = companions_of(main)?;
-    companions.retain(|companion| !stack.iter().any(|file| is_same_file(file, companion)));
-    Ok(companions)
 }

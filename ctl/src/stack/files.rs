@@ -14,6 +14,7 @@ use shoal_console::error::Error;
 use shoal_console::input;
 use shoal_console::streams::note;
 
+use super::warnings::warn_once;
 use crate::failure::CommandError;
 use crate::limits::{SPEC_BYTES_MAX, STACK_REFERENCES_MAX};
 
@@ -33,7 +34,7 @@ pub(super) fn base(directory: &Path) -> Base<'_> {
 pub(super) struct Reader {
     dialect: Dialect,
     /// The variables that were already reported as unset.
-    unset: BTreeSet<String>,
+    pub(super) unset: BTreeSet<String>,
     /// Replaces variables, and counts the bytes read and produced against the size limit.
     pub(super) expansion: Expansion,
     /// The `include` and `extends` references that are being resolved, outermost first.
@@ -153,7 +154,7 @@ impl Reader {
     fn report_unset(&mut self) {
         for name in std::mem::take(&mut self.expansion.unset) {
             if self.unset.insert(name.clone()) {
-                note(&format!("The variable {name} is not set; using an empty string."));
+                warn_once(&format!("The variable {name} is not set; using an empty string."));
             }
         }
     }

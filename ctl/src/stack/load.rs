@@ -62,22 +62,6 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<u8, Error> {
     Ok(EXIT_SUCCESS)
 }
 
-/// Merges files as `shoal up` does, with the services of all profiles, and without converting them.
-pub(crate) fn read_document(files: &[PathBuf]) -> Result<Value, Error> {
-    let flags = FileFlags {
-        compose_file: files.to_vec(),
-        ..FileFlags::default()
-    };
-    let directory = flags.directory()?;
-    let env_file = directory.join(".env");
-    let env_files = if env_file.is_file() { vec![env_file] } else { Vec::new() };
-    let mut reader = Reader::new(Dialect::Project);
-    let variables = reader.variables(&env_files, &environment())?;
-    let mut document = reader.merged(&flags.compose_file, &directory, Some(&variables))?;
-    reader.read_service_files(&mut document, &directory)?;
-    Ok(document)
-}
-
 impl FileFlags {
     pub(crate) fn of_file(file: &Path) -> Self {
         Self {

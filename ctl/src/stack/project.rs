@@ -20,7 +20,7 @@ use super::warnings::warn_once;
 use crate::failure::CommandError;
 use crate::limits::SPEC_BYTES_MAX;
 
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(super) struct ProjectFlags {
     /// Compose file; later files override earlier ones (default: compose.yaml and compose.override.yaml)
     #[arg(short, long, value_name = "list")]
@@ -40,6 +40,12 @@ pub(super) struct ProjectFlags {
 }
 
 impl ProjectFlags {
+    /// Returns the name that `up` would give a project with these files, if it has one.
+    pub(super) fn name_of(files: &FileFlags) -> Option<String> {
+        let given = Self::default().given_name(files).ok()?;
+        given.or_else(|| default_name(&files.directory().ok()?).ok())
+    }
+
     /// Returns the project's name. It needs no files if a flag or `COMPOSE_PROJECT_NAME` gives it.
     pub(super) fn name(&self) -> Result<String, Error> {
         if let Some(name) = &self.project_name {
@@ -311,7 +317,11 @@ impl ProjectFlags {
 
 /// Returns the files of `--env-file`, or else those of `COMPOSE_ENV_FILES`, or else the `.env` in `directory` unless
 /// `COMPOSE_DISABLE_ENV_FILE` is true.
-fn env_files(from_flags: &[PathBuf], directory: &Path, variables: &Variables) -> Result<Vec<PathBuf>, Error> {
+pub(super) fn env_files(
+    from_flags: &[PathBuf],
+    directory: &Path,
+    variables: &Variables,
+) -> Result<Vec<PathBuf>, Error> {
     if !from_flags.is_empty() {
         return Ok(from_flags.to_vec());
     }
@@ -344,7 +354,7 @@ fn env_files(from_flags: &[PathBuf], directory: &Path, variables: &Variables) ->
 }
 
 /// Returns the separator of the paths in `COMPOSE_FILE`.
-fn path_separator(variables: &Variables) -> &str {
+pub(super) fn path_separator(variables: &Variables) -> &str {
     let separator = variables.get("COMPOSE_PATH_SEPARATOR").filter(|text| !text.is_empty());
     separator.map_or(":", String::as_str)
 }
@@ -378,30 +388,8 @@ fn default_files(start: &Path) -> Vec<PathBuf> {
     }
 }
 
-/// Returns the files that Compose would merge with `main` if the user named none, in the working directory or in that of
-/// `main`: those of a `COMPOSE_FILE` that lists it, or else the default override. They may include `main`.
-pub(crate) fn companions_of(main: &Path) -> Result<Vec<PathBuf>, Error> {
-    let own_directory = main.parent().unwrap_or(Path::new(""));
-    for directory in [Path::new(""), own_directory] {
-        let env_files = env_files(&[], directory, &environment())?;
-        let variables = Reader::default().variables(&env_files, &environment())?;
-        let list = variables.get("COMPOSE_FILE").map_or("", String::as_str);
-        let names = list.split(path_separator(&variables));
-        let listed: Vec<PathBuf> = names.map(|name| directory.join(name)).collect();
-        // An exported list may be meant for another project, whose main file has the same name.
-        if listed.iter().all(|file| file.is_file()) && listed.iter().any(|file| is_same_file(file, main)) {
-            return Ok(listed);
-        }
-    }
-    Ok(Vec::from_iter(default_override(main)))
-}
-
-pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
-    matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
-}
-
 /// Returns the file that Compose would merge into `main`, if it has a default name.
-fn default_override(main: &Path) -> Option<PathBuf> {
+pub(super) fn default_override(main: &Path) -> Option<PathBuf> {
     if !FILE_NAMES.iter().any(|name| main.ends_with(name)) {
         return None;
     }

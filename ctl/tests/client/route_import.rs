@@ -604,7 +604,7 @@ fn a_guard_in_an_override_file_is_merged_or_reported() {
         (
             "compose.override.yaml",
             "compose.yaml",
-            "Compose also merges compose.override.yaml",
+            "Compose would merge compose.yaml and then compose.override.yaml",
         ),
         (
             "prod.yaml",
@@ -630,7 +630,7 @@ fn only_an_unread_file_that_changes_the_result_is_reported() {
             "services: {app: {environment: [DEBUG=traefik]}}",
             0,
         ),
-        ("main.yaml:of-another-project.yaml", guard, 0),
+        ("main.yaml:missing.yaml", guard, 2),
     ] {
         let variables = format!("COMPOSE_FILE={list}");
         let files = [
@@ -676,8 +676,72 @@ services:
         "stack.yml --traefik edge.yml --traefik prod.yml --traefik dynamic.yml",
     );
     assert_eq!(outcome.code, 2);
-    let warning = "prod.yml may be an override of edge.yml";
+    let warning = "edge.yml and prod.yml define the same service";
     assert!(outcome.notes.contains(warning), "{}", outcome.notes);
+}
+
+#[test]
+fn an_input_that_may_hide_a_guard_is_read_or_reported() {
+    let site = |middlewares: &str| {
+        let labels = format!("routers.site.rule=Host(`a.test`)\nrouters.site.middlewares={middlewares}");
+        json!({"name": "lan", "services": app(&labels)}).to_string()
+    };
+    let edge = "
+services:
+  proxy:
+    image: traefik
+    ports: ['80:80']
+    command: --entrypoints.web.address=:80 --providers.swarm --providers.file.directory=/conf
+    env_file: edge.env";
+    let open = site("gzip@file");
+    let overlay = "services: {app: {deploy: {labels: [traefik.http.routers.site.middlewares=lan@file]}}}";
+    let entry_point = "TRAEFIK_ENTRYPOINTS_WEB_HTTP_MIDDLEWARES=lan@file";
+    for (stack, (name, content), arguments, warning) in [
+        (&open, ("edge.env", entry_point), "compose.yml", None),
+        (&open, ("edge.env", "A='"), "compose.yml", Some("cannot be read")),
+        (
+            &open,
+            ("tls.toml", "[tls.options]"),
+            "compose.yml",
+            Some("tls.toml may guard"),
+        ),
+        (
+            &open,
+            ("compose.prod.yml", overlay),
+            "compose.prod.yml compose.yml",
+            Some("would merge compose.yml"),
+        ),
+        (&site("${COMPOSE_PROJECT_NAME}@file"), (".env", ""), "compose.yml", None),
+        (
+            &site("gzip${GUARD}@file"),
+            (".env", ""),
+            "compose.yml",
+            Some("GUARD is not set, and its value"),
+        ),
+        (
+            &site("${GUARD:-gzip}@file"),
+            ("prod.env", "GUARD=lan"),
+            "compose.yml --env-file prod.env",
+            None,
+        ),
+    ] {
+        let files = [
+            ("compose.yml", stack.as_str()),
+            ("edge.yml", edge),
+            ("all.yml", "include: [edge.yml]"),
+            ("edge.env", ""),
+            (name, content),
+        ];
+        let outcome = run_with_files(&files, &format!("{arguments} --traefik all.yml --traefik dynamic.yml"));
+        let notes = &outcome.notes;
+        if let Some(warning) = warning {
+            assert_eq!(outcome.code, 2, "{notes}");
+            assert!(notes.contains(warning), "{warning}: {notes}");
+        } else {
+            assert_eq!(outcome.code, 0, "{name}: {notes}");
+            assert_eq!(outcome.labels()["shoal.route.allow"], "10.0.0.0/8,fd00::/8", "{name}");
+        }
+    }
 }
 
 #[test]

@@ -86,12 +86,14 @@ impl Config {
             .keys()
             .any(|key| key.starts_with("entrypoints.") || key.starts_with("providers."))
         {
+            // Any other YAML file must not pass for the dynamic one.
+            let is_dynamic = settings.is_empty() || settings.keys().any(|key| is_dynamic_key(key));
             self.define(settings, None);
-            return vec![FileKind::Dynamic];
+            return Vec::from_iter(is_dynamic.then_some(FileKind::Dynamic));
         }
         let mut dynamic = Settings::new();
         for (key, value) in settings {
-            if matches!(key.split('.').next(), Some("http" | "tcp" | "udp" | "tls")) {
+            if is_dynamic_key(&key) {
                 dynamic.insert(key, value);
             } else {
                 add(&mut self.statics, key, &value);
@@ -252,6 +254,10 @@ impl Config {
         }
         if let [service] = found[..] { Some(service) } else { None }
     }
+}
+
+fn is_dynamic_key(key: &str) -> bool {
+    matches!(key.split('.').next(), Some("http" | "tcp" | "udp" | "tls"))
 }
 
 /// The key of a setting that marks a definition as contradicted by another one. It cannot collide with a real key,

@@ -29,6 +29,8 @@ pub(crate) struct Service {
     arguments: Vec<String>,
     /// As `NAME=VALUE`.
     environment: Vec<String>,
+    /// The entries of `env_file` whose variables are missing from `environment`.
+    pub(crate) unread_env_files: Vec<String>,
     /// Its other host names.
     aliases: Vec<String>,
     network_mode: String,
@@ -54,6 +56,7 @@ impl Service {
             image: text("image"),
             arguments: [texts(&service["entrypoint"]), texts(&service["command"])].concat(),
             environment: key_value_entries(&service["environment"]),
+            unread_env_files: texts(&service["env_file"]),
             aliases,
             network_mode: text("network_mode"),
             published: items(&service["ports"]).filter_map(PublishedPort::from_file).collect(),
@@ -116,6 +119,7 @@ impl Service {
             network_mode: network_mode.to_owned(),
             published: ports.filter_map(PublishedPort::from_spec).collect(),
             exposed: Vec::new(),
+            unread_env_files: Vec::new(),
         }
     }
 

@@ -34,6 +34,8 @@ pub struct Conversion {
     pub warnings: Vec<String>,
     /// The stack's own routers. If there are none, the input was probably wrong.
     pub routers: Vec<RouterOutcome>,
+    /// Whether Traefik's file provider reads a whole directory.
+    pub reads_directory: bool,
 }
 
 /// What became of one router.
@@ -91,6 +93,7 @@ impl Setup {
         notes.extend(self.notes_on_traefik());
         notes.extend(self.notes_on_bound_ports());
         warnings.extend(self.warnings_on_static_directory());
+        warnings.extend(self.warnings_on_env_files());
         warnings.extend(self.warnings_on_overrides());
         warnings.extend(self.warnings_on_ports());
         warnings.extend(self.warnings_on_providers());
@@ -125,6 +128,7 @@ impl Setup {
             notes,
             warnings,
             routers,
+            reads_directory: self.config.has_static_key("providers.file.directory"),
         })
     }
 
@@ -212,6 +216,19 @@ impl Setup {
         ))
     }
 
+    fn warnings_on_env_files(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for service in self.config.traefik_services() {
+            for path in &service.unread_env_files {
+                warnings.push(format!(
+                    "service {} may get settings from {path}, which cannot be read: copy that file here.",
+                    service.name
+                ));
+            }
+        }
+        warnings
+    }
+
     fn warnings_on_overrides(&self) -> Vec<String> {
         let services = &self.config.services;
         let mut warnings = Vec::new();
@@ -219,7 +236,7 @@ impl Setup {
             if services.iter().any(|own| own.is_own && other.may_override(own)) {
                 warnings.push(format!(
                     "a file of --traefik has labels for service {}, which were not merged: if it overrides the \
-                     converted file, name it after that file, without --traefik.",
+                     converted file, name it after that file, without --traefik; otherwise give it its own `name:`.",
                     other.key
                 ));
             }

@@ -1,0 +1,140 @@
+//! Reads Compose files as `shoal up` would, for a command that needs their merged text and not a stack.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use shoal_compose as compose;
+use shoal_compose::{Dialect, FILE_NAMES};
+use shoal_console::error::Error;
+
+use super::files::{Reader, Variables, base};
+use super::load::{FileFlags, environment};
+use super::project::{ProjectFlags, default_override, env_files, path_separator};
+
+/// The merged files, with the services of all profiles. A service's `env_file` keeps only the entries that could not be
+/// read. The variables of the others are in its `environment`.
+pub(crate) struct Document {
+    pub(crate) value: Value,
+    /// The files from which the variables came.
+    pub(crate) env_files: Vec<PathBuf>,
+    /// The variables that have neither a value nor a default.
+    pub(crate) unset: BTreeSet<String>,
+}
+
+/// What Compose would read if the user named no file.
+#[derive(Default)]
+pub(crate) struct Deployment {
+    pub(crate) files: Vec<PathBuf>,
+    /// The files with variables in the directory where Compose would run.
+    env_files: Vec<PathBuf>,
+}
+
+impl Document {
+    /// `given_env_files` replace `.env`. `assumed` is a variable that gets a made-up value.
+    pub(crate) fn read(files: &[PathBuf], given_env_files: &[PathBuf], assumed: Option<&str>) -> Result<Self, Error> {
+        let mut flags = FileFlags {
+            compose_file: files.to_vec(),
+            ..FileFlags::default()
+        };
+        let directory = flags.directory()?;
+        let mut outer = environment();
+        flags.env_file = env_files(given_env_files, &directory, &outer)?;
+        if given_env_files.is_empty() {
+            for file in Deployment::with_any_of(files)?.env_files {
+                if !contains_file(&flags.env_file, &file) {
+                    flags.env_file.push(file);
+                }
+            }
+        }
+        if let Some(name) = assumed {
+            outer.entry(name.to_owned()).or_insert_with(|| "unknown".to_owned());
+        }
+        let mut reader = Reader::new(Dialect::Project);
+        let mut variables = reader.variables(&flags.env_file, &outer)?;
+        if let Some(name) = ProjectFlags::name_of(&flags) {
+            variables.insert("COMPOSE_PROJECT_NAME".to_owned(), name);
+        }
+        let mut value = reader.merged(files, &directory, Some(&variables))?;
+        reader.read_service_files(&mut value, &directory)?;
+        for (_, service) in compose::services(&mut value) {
+            inline_env_files(&mut reader, service, &directory, &variables);
+        }
+        Ok(Self {
+            value,
+            env_files: flags.env_file,
+            unset: reader.unset,
+        })
+    }
+}
+
+/// A checkout often lacks the files with passwords, so the caller decides whether one that cannot be read matters.
+fn inline_env_files(reader: &mut Reader, service: &mut Value, directory: &Path, variables: &Variables) {
+    let entries = match compose::take(service, "env_file") {
+        Value::Null => return,
+        Value::Array(entries) => entries,
+        entry => vec![entry],
+    };
+    let mut from_files = Variables::new();
+    let mut unread = Vec::new();
+    for entry in entries {
+        let path = entry.as_str().or(entry["path"].as_str()).unwrap_or_default();
+        let look_up = |name: &str| variables.get(name).cloned();
+        if reader
+            .env_file(&base(directory).resolve(path), &mut from_files, &look_up)
+            .is_err()
+        {
+            unread.push(path.to_owned());
+        }
+    }
+    *service = compose::merge_projects(json!({"environment": from_files, "env_file": unread}), service.take());
+}
+
+impl Deployment {
+    /// Returns the deployment of the first of these files that has one. It is empty if none has.
+    pub(crate) fn with_any_of(files: &[PathBuf]) -> Result<Self, Error> {
+        for file in files {
+            if let Some(listed) = Self::listing(file)? {
+                return Ok(listed);
+            }
+        }
+        let Some(main) = files
+            .iter()
+            .find(|file| FILE_NAMES.iter().any(|name| file.ends_with(name)))
+        else {
+            return Ok(Self::default());
+        };
+        Ok(Self {
+            files: [main.clone()].into_iter().chain(default_override(main)).collect(),
+            env_files: Vec::new(),
+        })
+    }
+
+    /// Looks for a `COMPOSE_FILE` that lists the file, in the working directory and in the file's own.
+    fn listing(file: &Path) -> Result<Option<Self>, Error> {
+        let mut directories = vec![Path::new("")];
+        // The paths of an exported list start at the working directory.
+        if !environment().contains_key("COMPOSE_FILE") {
+            directories.extend(file.parent());
+        }
+        for directory in directories {
+            let env_files = env_files(&[], directory, &environment())?;
+            let variables = Reader::default().variables(&env_files, &environment())?;
+            let list = variables.get("COMPOSE_FILE").map_or("", String::as_str);
+            let names = list.split(path_separator(&variables));
+            let files: Vec<PathBuf> = names.map(|name| directory.join(name)).collect();
+            if contains_file(&files, file) {
+                return Ok(Some(Self { files, env_files }));
+            }
+        }
+        Ok(None)
+    }
+}
+
+pub(crate) fn contains_file(files: &[PathBuf], file: &Path) -> bool {
+    files.iter().any(|other| is_same_file(other, file))
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
+}
