@@ -377,10 +377,14 @@ impl ChannelState {
         match scope {
             FailureScope::Message | FailureScope::Unclear if message.is_news() => self.refused.gives_up(message, now),
             FailureScope::Channel => false,
-            FailureScope::Unclear => is_deferred_mail(message) && self.deferred.gives_up(message, now),
+            FailureScope::Unclear => {
+                is_deferred_mail(message) && self.deferred.gives_up(message, &message.recipients, now)
+            }
             // The next reminder or heartbeat replaces a refused one, but nothing replaces a deferred mail.
             FailureScope::Message => is_deferred_mail(message),
-            FailureScope::Recipients { deferred, .. } => !deferred.is_empty() && self.deferred.gives_up(message, now),
+            FailureScope::Recipients { deferred, .. } => {
+                !deferred.is_empty() && self.deferred.gives_up(message, deferred, now)
+            }
         }
     }
 
@@ -405,6 +409,7 @@ impl ChannelState {
                 self.deferred
                     .set(message, content, &message.recipients, &error.message, now);
             }
+            (FailureScope::Unclear, Purpose::Reminder) => self.reminders.retry(message, now),
             // A refused reminder or deferred mail is dropped.
             (FailureScope::Message | FailureScope::Unclear, Purpose::News | Purpose::Reminder) => {
                 self.finish(message, now)

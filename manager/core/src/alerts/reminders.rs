@@ -11,6 +11,7 @@ use shoal_proto::model::{AlertChannel, Announced, ProblemId, Severity, Timestamp
 use super::due::is_wanted;
 use super::message::Message;
 use super::retries::News;
+use crate::limits::REMINDER_RETRY;
 use crate::store::Tables;
 
 /// When one channel is next reminded of each problem.
@@ -54,6 +55,13 @@ impl Reminders {
         };
         for (id, _) in &message.records {
             self.0.insert(*id, now + interval);
+        }
+    }
+
+    /// Repeats a reminder soon, because the receiver may have failed only briefly.
+    pub(super) fn retry(&mut self, message: &Message, now: Timestamp) {
+        for (id, _) in &message.records {
+            self.0.insert(*id, now + REMINDER_RETRY);
         }
     }
 }

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use shoal_proto::model::{AlertChannel, Announced, DeliveryRetry, ProblemId, ProblemRecord, Timestamp};
 
 use super::message::{Message, Purpose};
-use crate::limits::{DEFERRED_MAIL_INTERVAL, DEFERRED_MAILS_MAX, DELIVERY_BACKOFF, DELIVERY_GIVE_UP};
+use crate::limits::{
+    DEFERRED_MAIL_INTERVAL, DEFERRED_MAILS_MAX, DELIVERY_BACKOFF, DELIVERY_GIVE_UP, MESSAGE_RECORDS_MAX,
+};
 use crate::store::Tables;
 
 pub(super) type News = (Arc<ProblemRecord>, Announced);
@@ -16,14 +18,20 @@ pub(super) type News = (Arc<ProblemRecord>, Announced);
 /// The news that one channel has refused. It is retried one piece at a time, in turn.
 #[derive(Debug, Default)]
 pub(super) struct RefusedNews {
-    /// When each piece of news that is still due was last refused on its own. It is `None` if the piece has only been
-    /// refused together with others, which may have been the reason.
-    refused_at: BTreeMap<(ProblemId, Announced), Option<Timestamp>>,
+    /// Has each piece of news that is still due.
+    refusals: BTreeMap<(ProblemId, Announced), Refusals>,
     /// The last error of each record that still has news, even if its end has replaced the refused start.
     errors: BTreeMap<ProblemId, Arc<str>>,
-    /// Counts only the retries that have waited, so that the backoff grows with time and not with the amount of news.
-    refusals: u32,
-    next_retry: Timestamp,
+    /// When any piece was last refused, unless a message has been accepted since.
+    last_refusal: Timestamp,
+}
+
+/// The least is retried first, so that news never inherits the backoff of a message that is always refused.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Refusals {
+    /// How often the piece was refused on its own. If it was sent with others, they may have been the reason.
+    count: u32,
+    last: Timestamp,
 }
 
 impl RefusedNews {
@@ -42,30 +50,28 @@ impl RefusedNews {
         }
         let key = |(record, news): &News| (record.id, *news);
         let refused: Vec<News> = due_news
-            .extract_if(.., |news| self.refused_at.contains_key(&key(news)))
+            .extract_if(.., |news| self.refusals.contains_key(&key(news)))
             .collect();
-        if refused.len() < self.refused_at.len() {
-            // Some have been replaced, so the backoff starts again.
+        if refused.len() < self.refusals.len() {
             let still_due: BTreeSet<_> = refused.iter().map(key).collect();
-            self.refused_at.retain(|news, _| still_due.contains(news));
-            self.refusals = 0;
+            self.refusals.retain(|news, _| still_due.contains(news));
         }
         refused
             .into_iter()
-            .min_by_key(|news| self.refused_at.get(&key(news)).copied())
+            .min_by_key(|news| self.refusals.get(&key(news)).copied())
     }
 
     /// Returns when the next piece may be sent. One that has not been refused on its own does not wait for the backoff.
     pub(super) fn next_retry(&self) -> Timestamp {
-        if self.refused_at.values().any(Option::is_none) {
-            return Timestamp(0);
+        match self.refusals.values().map(|refusals| refusals.count).min() {
+            Some(0) | None => Timestamp(0),
+            Some(count) => self.last_refusal + DELIVERY_BACKOFF.delay(count - 1),
         }
-        self.next_retry
     }
 
     /// Returns whether a message that has just been refused is given up. The start of an open problem never is.
     pub(super) fn gives_up(&self, message: &Message, now: Timestamp) -> bool {
-        let is_retry = message.records.iter().all(|news| self.refused_at.contains_key(news));
+        let is_retry = message.records.iter().all(|news| self.refusals.contains_key(news));
         let end = message.items.first().and_then(|item| item.end);
         is_retry && end.is_some_and(|end| now >= end.at + DELIVERY_GIVE_UP)
     }
@@ -77,13 +83,12 @@ impl RefusedNews {
         Some(error.as_ref())
     }
 
-    /// The receiver may have recovered, so the next retry is due. Once one has succeeded, the rest is sent together like
-    /// other news.
+    /// The receiver may have recovered, so the next retry is due. Once one has succeeded, the rest is sent together
+    /// like other news.
     pub(super) fn accepted(&mut self, message: &Message) {
-        self.next_retry = Timestamp(0);
-        if message.is_news() && message.records.iter().any(|news| self.refused_at.contains_key(news)) {
-            self.refused_at.clear();
-            self.refusals = 0;
+        self.last_refusal = Timestamp(0);
+        if message.is_news() && message.records.iter().any(|news| self.refusals.contains_key(news)) {
+            self.refusals.clear();
         }
     }
 
@@ -92,12 +97,13 @@ impl RefusedNews {
         let was_alone = message.records.len() == 1;
         for news in &message.records {
             self.errors.insert(news.0, Arc::clone(&error));
-            let earlier = self.refused_at.insert(*news, was_alone.then_some(now));
-            if earlier.flatten().is_some() {
-                self.refusals = self.refusals.saturating_add(1);
+            let refusals = self.refusals.entry(*news).or_default();
+            if was_alone {
+                refusals.count = refusals.count.saturating_add(1);
+                refusals.last = now;
             }
         }
-        self.next_retry = now + DELIVERY_BACKOFF.delay(self.refusals);
+        self.last_refusal = now;
     }
 }
 
@@ -148,11 +154,19 @@ impl DeferredMails {
     }
 
     /// Returns whether a mail that has just been deferred is too old, or finds no room.
-    pub(super) fn gives_up(&self, message: &Message, now: Timestamp) -> bool {
+    pub(super) fn gives_up(&self, message: &Message, recipients: &[String], now: Timestamp) -> bool {
         match self.0.iter().find(|mail| mail.id == message.id) {
             Some(mail) => now >= mail.since + DELIVERY_GIVE_UP,
-            None => self.0.len() >= DEFERRED_MAILS_MAX,
+            None => self.0.len() >= DEFERRED_MAILS_MAX && self.mail_to_extend(message, recipients).is_none(),
         }
+    }
+
+    /// Returns the index of a waiting mail that can carry the message's news too.
+    fn mail_to_extend(&self, message: &Message, recipients: &[String]) -> Option<usize> {
+        self.0.iter().rposition(|mail| {
+            let has_room = mail.news.len() + message.records.len() <= MESSAGE_RECORDS_MAX;
+            has_room && mail.recipients == recipients && mail.purpose == message.purpose
+        })
     }
 
     /// Drops the news that a later mail to all recipients supersedes, so that no retry repeats or contradicts it.
@@ -178,12 +192,18 @@ impl DeferredMails {
         error: &str,
         now: Timestamp,
     ) {
-        let is_given_up = self.gives_up(message, now);
+        let is_given_up = self.gives_up(message, recipients, now);
         let (news, since) = match self.remove(message) {
             Some(mail) => (mail.news, mail.since),
             None => (news, now),
         };
         if recipients.is_empty() || news.is_empty() || is_given_up {
+            return;
+        }
+        if self.0.len() >= DEFERRED_MAILS_MAX
+            && let Some(index) = self.mail_to_extend(message, recipients)
+        {
+            self.0[index].news.extend(news);
             return;
         }
         self.0.push(DeferredMail {

@@ -849,6 +849,19 @@ fn a_short_outage_delays_much_news_only_briefly() {
 }
 
 #[test]
+fn news_does_not_inherit_the_backoff_of_a_refused_message() {
+    let mut swarm = Swarm::new();
+    swarm.broken.push(("bad", failure_of(FailureScope::Message)));
+    swarm.start(&problem(Rule::CrashLoop, "bad", None));
+    swarm.run(1000);
+    swarm.broken.push(("urgent", failure_of(FailureScope::Unclear)));
+    swarm.start(&problem(Rule::CrashLoop, "urgent", None));
+    assert!(swarm.run(3).is_empty());
+    swarm.broken.pop();
+    assert_eq!(swarm.run(10), ["ops +urgent"]);
+}
+
+#[test]
 fn an_unclear_error_for_a_deferred_mail_delays_no_news() {
     let mut swarm = Swarm::new();
     swarm.broken.push(("bad", defers_bob(None)));
@@ -948,6 +961,37 @@ fn defers_bob(rejection: Option<&str>) -> SendError {
 
 fn failure_of_ops(swarm: &Swarm) -> Option<DeliveryFailure> {
     find_channel(swarm.pending.tables(), "ops").unwrap().failure.clone()
+}
+
+#[test]
+fn a_recipient_that_is_deferred_for_long_misses_no_news() {
+    let mut swarm = Swarm::new();
+    swarm.broken.push(("ops", defers_bob(None)));
+    for number in 0..25 {
+        swarm.start(&problem(Rule::CrashLoop, &format!("web{number}"), None));
+        swarm.run(5);
+    }
+    swarm.broken.clear();
+    assert_eq!(swarm.run(600).concat().matches('+').count(), 25);
+    assert_eq!(failure_of_ops(&swarm), None);
+}
+
+#[test]
+fn a_reminder_is_repeated_after_a_brief_error() {
+    let mut swarm = Swarm::new();
+    swarm.add(AlertChannelSpec {
+        reminder_interval: Some(SECOND * 1000),
+        ..spec("phone", ChannelKind::Ntfy)
+    });
+    swarm.start(&Problem {
+        severity: Severity::Critical,
+        ..problem(Rule::DiskFull, "disk", None)
+    });
+    swarm.run(990);
+    swarm.broken.push(("phone", failure_of(FailureScope::Unclear)));
+    assert!(swarm.run(30).is_empty());
+    swarm.broken.clear();
+    assert_eq!(swarm.run(60), ["phone +disk"]);
 }
 
 #[test]

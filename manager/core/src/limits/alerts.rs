@@ -44,9 +44,13 @@ pub(crate) const DELIVERY_BACKOFF: Backoff = Backoff {
 /// How long a refused end of a problem, or a mail to a deferred recipient, is retried. After that it is of no use.
 pub(crate) const DELIVERY_GIVE_UP: Duration = Duration::from_hours(24);
 
+/// The pause before a reminder is sent again after an error that need not concern it.
+pub(crate) const REMINDER_RETRY: Duration = Duration::from_mins(1);
+
 /// The pause before a mail is sent again to its deferred recipients. Greylisting usually lasts this long.
 pub(crate) const DEFERRED_MAIL_INTERVAL: Duration = Duration::from_mins(5);
-/// The maximum mails of a channel that wait for that, so that a full mailbox causes few requests.
+/// The maximum mails of a channel that wait for that, so that a full mailbox causes few requests. Further news
+/// joins one of them.
 pub(crate) const DEFERRED_MAILS_MAX: usize = 20;
 
 /// The shortest interval between reminders, which keeps them within the receivers' rate limits.
