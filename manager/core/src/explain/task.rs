@@ -434,13 +434,14 @@ fn waiting_for_data(tables: &Tables, task: &Task, node: &str) -> Diagnosis {
         }
         Some(holder) => {
             let created_at = |task: &Task| tables.service(task.service).map(|service| service.meta.created_at);
-            let newer = if created_at(holder) > created_at(task) {
-                &holder.service_name
-            } else {
-                name
-            };
+            let mut names = [&holder.service_name, name];
+            if created_at(holder) > created_at(task) {
+                names.reverse();
+            }
+            let [older, newer] = names;
             format!(
-                "give the newer service its own volume or remove it; to stop it until the next deploy: \
+                "if {newer} replaces {older}, remove {older}, as up --prune does; otherwise give {newer} its own \
+                 volume or remove it; to stop it until the next deploy: \
                  service update --label-add {STOPPED}=true {newer}"
             )
         }

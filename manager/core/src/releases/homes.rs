@@ -12,7 +12,7 @@ use shoal_proto::model::{
 
 use super::apply;
 use crate::names::node_name;
-use crate::predicates::is_stopped;
+use crate::predicates::{is_live, is_stopped, waits_for_other_server};
 use crate::random::Random;
 use crate::reconcile::execute_all;
 use crate::reconcile::scheduler::{NoHome, Occasion, choose_home};
@@ -94,7 +94,12 @@ fn replaces(tables: &Tables, new: &ServiceSpec, old: &Service) -> bool {
         write_same_data(&spec.task, &old.spec.task) || running.any(|task| write_same_data(&spec.task, &task.spec))
     };
     let already_started = tables.service_named(&new.name).filter(|service| !service.is_held);
-    let takes_data = writes_old_data(new) && !already_started.is_some_and(|service| writes_old_data(&service.spec));
+    let shares_data = already_started.is_some_and(|service| {
+        // An earlier release without `--prune` may have left it waiting for the old database.
+        let mut tasks = tables.service_tasks(service.id);
+        writes_old_data(&service.spec) && !tasks.any(|task| is_live(task) && waits_for_other_server(task))
+    });
+    let takes_data = writes_old_data(new) && !shares_data;
     let old_ports = host_ports(&old.spec);
     let shares_port = host_ports(new).iter().any(|port| old_ports.contains(port));
     let takes_port = already_started.is_none() && new.has_home() && shares_port;

@@ -119,8 +119,8 @@ fn is_access_guard(key: &str) -> bool {
     guard(key).is_some_and(|option| ACCESS_GUARDS.contains(&option.row.key))
 }
 
-/// Returns the routes that the rollback takes from a service with a guard of access, each with that guard. A wider route
-/// of another service may then get their requests.
+/// Returns the routes that the rollback takes from a service with a guard of access, each with that guard. A wider
+/// route of another service may then get their requests.
 fn removed_guarded_routes<'a>(current: &'a ServiceSpec, earlier: Option<&ServiceSpec>) -> Vec<(Route, &'a str)> {
     let Some(key) = current.labels.keys().find(|key| is_access_guard(key)) else {
         return Vec::new();

@@ -96,6 +96,20 @@ fn a_rename_stops_the_old_service_first_even_while_its_release_is_monitored() {
 }
 
 #[test]
+fn pruning_frees_the_data_for_a_database_that_already_waits_for_it() {
+    let db = databases().remove(0);
+    let mut new = renamed(&db, "s_new");
+    new.task.container.args = vec!["wait for data".to_owned()];
+    let mut swarm = Swarm::new();
+    release(&mut swarm, "s", atomic(), &[&db]);
+    swarm.wait(31);
+    release(&mut swarm, "s", atomic(), &[&db, &new]);
+    swarm.wait(3);
+    release(&mut swarm, "s", atomic(), &[&new]);
+    assert_eq!(swarm.running(), "");
+}
+
+#[test]
 fn another_stack_waits_for_the_tasks_of_a_removed_one() {
     for db in databases() {
         let mut swarm = slow_swarm();

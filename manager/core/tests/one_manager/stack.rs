@@ -7,8 +7,8 @@ use shoal_manager_core::Input;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     ClusterSpec, ControlError, ControlRequest, Id, NodeDescription, Release, ReleasePolicy, ReleaseTarget,
-    RestartCondition, RevisionId, Service, ServiceSpec, StackRevision, StackSpecs, Task, TaskExit, TaskReport,
-    TaskState, TaskStatus, Timestamp, VolumeReport,
+    RestartCondition, RevisionId, Service, ServiceSpec, StackRevision, StackSpecs, Task, TaskExit, TaskReason,
+    TaskReport, TaskState, TaskStatus, Timestamp, VolumeReport,
 };
 
 use super::host::{SESSION, TestHost, description, node};
@@ -145,6 +145,10 @@ impl Swarm {
             "warm up" => started(TaskState::Starting, ""),
             "be unhealthy" => started(TaskState::Starting, "unhealthy: no answer"),
             "pull" => TaskStatus::new(TaskState::Preparing, "", now),
+            "wait for data" => TaskStatus {
+                stored_reason: Some(TaskReason::DataInUse),
+                ..TaskStatus::new(TaskState::Starting, "", now)
+            },
             "exit 0" => exited(TaskState::Complete, 0, now),
             "exit 1" => exited(TaskState::Failed, 1, now),
             "fail its hook" => TaskStatus {
