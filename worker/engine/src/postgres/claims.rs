@@ -163,15 +163,15 @@ fn check_against(new: &ContainerRecord, other: &ContainerView) -> Result<(), Con
     let served = served_directories(other, &table);
     let mut used: Vec<Location> = served.iter().map(|data| data.location.clone()).collect();
     // Its entry point may still be creating the database.
-    if is_server(&other.record.config) {
+    if served.is_empty() && is_server(&other.record.config) {
         let named = data_directories(&other.record.config);
         used.extend(named.iter().filter_map(|path| Location::of(path, &table)));
     }
+    let names_other_data =
+        is_server(&new.config) && data_directories(&new.config) != data_directories(&other.record.config);
     let wanted = match served.first() {
         // Whatever chose the directory of the old task will choose it again.
-        Some(data) if is_replacement(new, &other.record) && !is_server(&new.config) => {
-            DataDirectory::of(new, &data.path)
-        }
+        Some(data) if is_replacement(new, &other.record) && !names_other_data => DataDirectory::of(new, &data.path),
         Some(_) | None => DataDirectory::from_settings(new),
     };
     if let Some(wanted) = wanted
