@@ -95,6 +95,9 @@ pub(crate) const LOST_PAGES: Threshold = Threshold {
 pub(crate) const OUTAGE_SAMPLES: usize = 5;
 /// The last of those must be among this many latest samples. That minute is shorter than the leader's delay.
 pub(crate) const OUTAGE_RECENT_SAMPLES: usize = 4;
+/// The share of their requests that must have failed. If every second one fails, the route must not seem to go down and
+/// come back by chance.
+pub(crate) const OUTAGE_PERCENT: f64 = 60.0;
 /// An outage is over after this many samples with requests and no failure, which is half a minute on a busy route.
 pub(crate) const RECOVERY_SAMPLES: usize = 2;
 

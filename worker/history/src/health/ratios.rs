@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 
 use crate::limits::{
-    OUTAGE_RECENT_SAMPLES, OUTAGE_SAMPLES, PERCENT_DRIFT, RECOVERY_SAMPLES, REPORT_ENTRIES_MAX, Threshold,
+    OUTAGE_PERCENT, OUTAGE_RECENT_SAMPLES, OUTAGE_SAMPLES, PERCENT_DRIFT, RECOVERY_SAMPLES, REPORT_ENTRIES_MAX,
+    Threshold,
 };
 
 #[derive(Debug, Clone, Copy)]
@@ -125,23 +126,27 @@ impl<Subject: Ord + Clone> RatioMonitor<Subject> {
             .collect()
     }
 
-    /// Returns whether the subject's ratio has been at least a half for some time, and still is. Empty samples, as on a
-    /// quiet route, say nothing.
+    /// Returns whether the subject's ratio has been well above a half for some time, and still is. Empty samples, as on
+    /// a quiet route, say nothing.
     pub(super) fn has_outage(&self, subject: &Subject) -> bool {
         let Some(window) = self.windows.get(subject) else {
             return false;
         };
-        let ages: Vec<usize> = window
-            .iter()
-            .enumerate()
-            .filter(|(_, sample)| sample.whole > 0)
-            .take_while(|(_, sample)| sample.part * 2 >= sample.whole)
-            .map(|(age, _)| age)
-            .collect();
-        let [newest, .., oldest] = ages[..] else {
+        let Some(newest) = window.iter().position(|sample| sample.whole > 0) else {
             return false;
         };
-        newest < OUTAGE_RECENT_SAMPLES && oldest - newest >= OUTAGE_SAMPLES
+        let mut total = Ratio::new(0, 0);
+        for (age, sample) in window.iter().enumerate().filter(|(_, sample)| sample.whole > 0) {
+            if sample.part * 2 < sample.whole {
+                break;
+            }
+            total.part += sample.part;
+            total.whole += sample.whole;
+            if age - newest >= OUTAGE_SAMPLES {
+                return newest < OUTAGE_RECENT_SAMPLES && total.percent() >= OUTAGE_PERCENT;
+            }
+        }
+        false
     }
 
     /// Returns whether the monitor has seen too few samples to fill a window.

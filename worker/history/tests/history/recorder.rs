@@ -223,6 +223,8 @@ fn a_route_is_down_only_while_its_failures_go_on() {
         (4, 0, 0, false),
         (1, 1, 1, true),
         (1, 9, 0, false),
+        (20, 10, 5, false),
+        (2, 10, 10, true),
     ] {
         let report = host.run(samples, |host| host.serve(requests, errors));
         assert_eq!(report.failing_routes[0].is_down, is_down);
