@@ -269,8 +269,8 @@ pub(crate) const LOGGED_ERROR_REPEATS: usize = 2;
 /// An error is routine if it was logged in both of these minutes before a site's failure was noticed. That takes up to
 /// a minute and a half.
 pub(crate) const ROUTINE_ERROR_MINUTES: [u64; 2] = [3, 2];
-/// The end of a log that is searched, once, for the start of an error that may mean lost data. A restore must go back to
-/// before that.
+/// The end of a log that is searched, once, for the start of an error that may mean lost data. A restore must go back
+/// to before that.
 pub(crate) const ERROR_SERIES_BYTES: u64 = 8 << 20;
 /// The longest pause within one series of errors. An earlier line, as from a mistyped query, is taken as unrelated.
 pub(crate) const ERROR_SERIES_GAP: Duration = Duration::from_secs(3600);

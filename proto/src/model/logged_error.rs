@@ -22,6 +22,9 @@ pub enum LoggedError {
     PrivilegedPort,
     MissingCode,
     Configuration,
+    MissingVariable,
+    MissingFile,
+    PidFile,
 
     // Its connections to servers
     NameLookup,
@@ -33,6 +36,11 @@ pub enum LoggedError {
     PoolExhausted,
     ClosedConnection,
 
+    // The answers of an API or a mail server that it calls
+    ApiKey,
+    ApiQuota,
+    ApiFailure,
+
     // Its database
     MissingDatabase,
     Schema,
@@ -41,6 +49,10 @@ pub enum LoggedError {
     QueryTimeout,
     SequenceExhausted,
     DuplicateKey,
+    /// A value does not meet a constraint, or does not fit its column.
+    RefusedValue,
+    Deadlock,
+    TransactionIds,
     ReadOnlyDatabase,
     CacheFull,
     DamagedData,

@@ -1,15 +1,63 @@
 //! Describes the errors that nodes recognize in the logs of tasks, and gives their remedies.
 //!
 //! A description only says what the log reports. A visitor can often write to a log, so no remedy has a command that
-//! changes data.
+//! changes data when it is pasted as it is, except for the deletion of an empty lock file.
 
 use shoal_proto::model::{LoggedError, ServiceSpec, UpdateOrder};
 
-use super::remedies::{in_compose_file, more_processes};
+use super::remedies::{fresh_container, in_compose_file, more_processes};
 use crate::names::shell_word;
 
 /// The lowest limit of open files that a remedy advises. It is the kernel's default hard limit, which any node can grant.
 const OPEN_FILES_MIN: i64 = 4096;
+
+// The remedies that are the same for every service
+const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, and deploy it";
+const FOR_FILE_PERMISSION: &str =
+    "give the service's user access to the file that the log names, as with chown or chmod on its node";
+const FOR_ADDRESS_IN_USE: &str =
+    "stop the other program that shares its network and has that port, or choose another port";
+const FOR_PRIVILEGED_PORT: &str =
+    "choose a port above 1023, or set the service's sysctl net.ipv4.ip_unprivileged_port_start to 0";
+const FOR_QUERY_TIMEOUT: &str = "make the query faster, as with an index, or raise statement_timeout";
+const FOR_SEQUENCE_EXHAUSTED: &str = "change that sequence and its column to bigint";
+const FOR_MISSING_CODE: &str = "add the missing module or library to the image, or check the mount that should have it";
+const FOR_CONFIGURATION: &str = "correct the setting that the log names";
+const FOR_API_KEY: &str =
+    "get a valid key from that provider, put it in the service's secret or variable, and deploy it";
+const FOR_API_QUOTA: &str = "raise the quota at that provider, or call it less often";
+const FOR_API_FAILURE: &str = "repair the server that the log names, or look at its provider's status page";
+const FOR_REFUSED_VALUE: &str = "change the column or the constraint that the log names, as with a default or a wider \
+    type, or deploy the version that matches the database";
+const FOR_DEADLOCK: &str =
+    "stop the job or session that changes the same rows; then make both lock them in the same order";
+const FOR_TRANSACTION_IDS: &str =
+    "end the oldest transactions, drop unused replication slots, and run VACUUM in the database that the log names";
+const FOR_NAME_LOOKUP: &str = "check the name that the log shows: a service's name needs a running task on a shared \
+    network, and an outside name needs the node's name servers";
+const FOR_CONNECTION_REFUSED: &str =
+    "check the host and the port that the log shows, and that the server there runs and listens on 0.0.0.0";
+const FOR_CERTIFICATE: &str =
+    "renew that server's certificate, or add its CA to the image; also check the node's clock";
+const FOR_LOGIN: &str = "make the service's password match the database's; a database keeps its first password until \
+    ALTER USER changes it, whatever its variables say";
+const FOR_ACCESS_RULE: &str =
+    "let the user log in, and admit the whole subnet of the service's network, as in pg_hba.conf";
+const FOR_MISSING_DATABASE: &str =
+    "correct the database's name in the settings, or create it; if it was dropped, restore a backup";
+const FOR_SCHEMA: &str = "run the migration that this version needs, or deploy the version that matches the database; \
+    if a table was dropped, restore a backup";
+const FOR_PRIVILEGE: &str = "grant the privilege that the log names, as the database's administrator";
+const FOR_DUPLICATE_KEY: &str =
+    "if rows were imported with their IDs, move the table's sequence past them, as with setval";
+const FOR_LOCK: &str = "end the session, job or program that holds the lock";
+const FOR_READ_ONLY_DATABASE: &str = "point it at the primary server, or turn off that server's read-only setting, \
+    such as default_transaction_read_only";
+const FOR_CACHE_FULL: &str = "raise maxmemory, or if Redis holds only a cache, set maxmemory-policy to allkeys-lru";
+const FOR_DAMAGED_DATA: &str = "check the database's disk; if the log names a repair tool, try it on a copy of the \
+    files, and otherwise restore a backup";
+const FOR_INCOMPATIBLE_DATA: &str =
+    "return to the image that wrote the data, and then upgrade as the database's manual says";
 
 /// Continues "Its log reports".
 pub(crate) fn describe(error: LoggedError) -> &'static str {
@@ -28,6 +76,15 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::SequenceExhausted => "that a sequence has reached its maximum",
         LoggedError::MissingCode => "a missing module or library",
         LoggedError::Configuration => "an error in a configuration file",
+        LoggedError::MissingVariable => "that an environment variable is not set",
+        LoggedError::MissingFile => "a missing file",
+        LoggedError::PidFile => "that it finds the PID file of another run, which a killed program leaves behind",
+        LoggedError::ApiKey => "that a server which it calls rejects its API key or password",
+        LoggedError::ApiQuota => "that an API which it calls refuses further requests with status 429",
+        LoggedError::ApiFailure => "that a server which it calls answers with a 5xx status",
+        LoggedError::RefusedValue => "that the database refuses a value, because of a constraint or the column's type",
+        LoggedError::Deadlock => "deadlocks in the database",
+        LoggedError::TransactionIds => "that PostgreSQL refuses writes, because it has run out of transaction IDs",
         LoggedError::NameLookup => "a host name that does not resolve",
         LoggedError::ConnectionRefused => "that a server refuses the connection",
         LoggedError::Certificate => "that a server's certificate has expired or is not trusted",
@@ -64,48 +121,24 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
             "if it leaks memory, {restart} frees that; otherwise raise the runtime's limit, such as -Xmx, \
              --max-old-space-size or memory_limit"
         ),
-        LoggedError::SharedMemory => "set shm_size to 1g for the database's service, and deploy it".to_owned(),
         LoggedError::NoSpace => format!(
             "find the full mount with `shoal service exec {name} df -h`, or with df on its node, and free or enlarge \
              it; df -i shows a lack of inodes"
         ),
         LoggedError::ReadOnlyFiles => for_read_only_files(spec).to_owned(),
-        LoggedError::FilePermission => {
-            "give the service's user access to the file that the log names, as with chown or chmod on its node"
-                .to_owned()
-        }
         LoggedError::LocalAddress => format!(
             "if it opens many connections, free their ports with {restart}, and make it close or reuse them; if it \
              cannot listen, give it the address 0.0.0.0"
         ),
-        LoggedError::AddressInUse => {
-            "stop the other program that shares its network and has that port, or choose another port".to_owned()
-        }
-        LoggedError::PrivilegedPort => {
-            "choose a port above 1023, or set the service's sysctl net.ipv4.ip_unprivileged_port_start to 0".to_owned()
-        }
-        LoggedError::QueryTimeout => "make the query faster, as with an index, or raise statement_timeout".to_owned(),
-        LoggedError::SequenceExhausted => "change that sequence and its column to bigint".to_owned(),
-        LoggedError::MissingCode => {
-            "add the missing module or library to the image, or check the mount that should have it".to_owned()
-        }
-        LoggedError::Configuration => "correct the setting that the log names".to_owned(),
-        LoggedError::NameLookup => "check the name that the log shows: a service's name needs a running task on a \
-                                    shared network, and an outside name needs the node's name servers"
-            .to_owned(),
-        LoggedError::ConnectionRefused => {
-            "check the host and the port that the log shows, and that the server there runs and listens on 0.0.0.0"
-                .to_owned()
-        }
-        LoggedError::Certificate => {
-            "renew that server's certificate, or add its CA to the image; also check the node's clock".to_owned()
-        }
-        LoggedError::Login => "make the service's password match the database's; a database keeps its first \
-                               password until ALTER USER changes it, whatever its variables say"
-            .to_owned(),
-        LoggedError::AccessRule => {
-            "let the user log in, and admit the whole subnet of the service's network, as in pg_hba.conf".to_owned()
-        }
+        LoggedError::MissingVariable => format!(
+            "set the variable that the log names with `shoal service update --env-add NAME=VALUE {name}`{}",
+            in_compose_file(spec, "environment.NAME", "VALUE")
+        ),
+        LoggedError::MissingFile => for_missing_file(spec),
+        LoggedError::PidFile => format!(
+            "if no other task uses that file, delete it with `shoal service run {name} rm PATH`, with the path from \
+             the log"
+        ),
         LoggedError::ConnectionLimit => format!(
             "restart the client that holds the connections, as with {restart}; then give the clients smaller pools, \
              or raise the database's limit"
@@ -114,38 +147,42 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
             format!("free the pool with {restart}; then look for a leak or slow queries, or enlarge the pool")
         }
         LoggedError::ClosedConnection => format!("make it connect again with {restart}"),
-        LoggedError::MissingDatabase => {
-            "correct the database's name in the settings, or create it; if it was dropped, restore a backup".to_owned()
-        }
-        LoggedError::Schema => "run the migration that this version needs, or deploy the version that matches the \
-                                database; if a table was dropped, restore a backup"
-            .to_owned(),
-        LoggedError::Privilege => "grant the privilege that the log names, as the database's administrator".to_owned(),
-        LoggedError::DuplicateKey => {
-            "if rows were imported with their IDs, move the table's sequence past them, as with setval".to_owned()
-        }
-        LoggedError::Lock => "end the session, job or program that holds the lock".to_owned(),
-        LoggedError::ReadOnlyDatabase => "point it at the primary server, or turn off that server's read-only \
-                                          setting, such as default_transaction_read_only"
-            .to_owned(),
-        LoggedError::CacheFull => {
-            "raise maxmemory, or if Redis holds only a cache, set maxmemory-policy to allkeys-lru".to_owned()
-        }
-        LoggedError::DamagedData => {
-            "check the database's disk; if the log names a repair tool, try it on a copy of the \
-                                     files, and otherwise restore a backup"
-                .to_owned()
-        }
-        LoggedError::IncompatibleData => {
-            "return to the image that wrote the data, and then upgrade as the database's manual says".to_owned()
-        }
         LoggedError::DataInUse => for_data_in_use(spec),
         LoggedError::EmptyLockFile => for_empty_lock_file(spec),
         LoggedError::Unknown => format!("read `shoal service logs {name}`"),
+        LoggedError::SharedMemory => FOR_SHARED_MEMORY.to_owned(),
+        LoggedError::FilePermission => FOR_FILE_PERMISSION.to_owned(),
+        LoggedError::AddressInUse => FOR_ADDRESS_IN_USE.to_owned(),
+        LoggedError::PrivilegedPort => FOR_PRIVILEGED_PORT.to_owned(),
+        LoggedError::QueryTimeout => FOR_QUERY_TIMEOUT.to_owned(),
+        LoggedError::SequenceExhausted => FOR_SEQUENCE_EXHAUSTED.to_owned(),
+        LoggedError::MissingCode => FOR_MISSING_CODE.to_owned(),
+        LoggedError::Configuration => FOR_CONFIGURATION.to_owned(),
+        LoggedError::ApiKey => FOR_API_KEY.to_owned(),
+        LoggedError::ApiQuota => FOR_API_QUOTA.to_owned(),
+        LoggedError::ApiFailure => FOR_API_FAILURE.to_owned(),
+        LoggedError::RefusedValue => FOR_REFUSED_VALUE.to_owned(),
+        LoggedError::Deadlock => FOR_DEADLOCK.to_owned(),
+        LoggedError::TransactionIds => FOR_TRANSACTION_IDS.to_owned(),
+        LoggedError::NameLookup => FOR_NAME_LOOKUP.to_owned(),
+        LoggedError::ConnectionRefused => FOR_CONNECTION_REFUSED.to_owned(),
+        LoggedError::Certificate => FOR_CERTIFICATE.to_owned(),
+        LoggedError::Login => FOR_LOGIN.to_owned(),
+        LoggedError::AccessRule => FOR_ACCESS_RULE.to_owned(),
+        LoggedError::MissingDatabase => FOR_MISSING_DATABASE.to_owned(),
+        LoggedError::Schema => FOR_SCHEMA.to_owned(),
+        LoggedError::Privilege => FOR_PRIVILEGE.to_owned(),
+        LoggedError::DuplicateKey => FOR_DUPLICATE_KEY.to_owned(),
+        LoggedError::Lock => FOR_LOCK.to_owned(),
+        LoggedError::ReadOnlyDatabase => FOR_READ_ONLY_DATABASE.to_owned(),
+        LoggedError::CacheFull => FOR_CACHE_FULL.to_owned(),
+        LoggedError::DamagedData => FOR_DAMAGED_DATA.to_owned(),
+        LoggedError::IncompatibleData => FOR_INCOMPATIBLE_DATA.to_owned(),
     }
 }
 
-/// The command cannot delete the lock of a running server, which is not empty. It uses only what POSIX requires of `find`.
+/// The command cannot delete the lock of a running server, which is not empty. It uses only what POSIX requires of
+/// `find`.
 fn for_empty_lock_file(spec: &ServiceSpec) -> String {
     let mounts = spec.task.container.mounts.iter().filter(|mount| !mount.read_only);
     let targets: Vec<String> = mounts.map(|mount| shell_word(&mount.target)).collect();
@@ -157,6 +194,14 @@ fn for_empty_lock_file(spec: &ServiceSpec) -> String {
          the data directory on its node",
         spec.name,
         targets.join(" ")
+    )
+}
+
+fn for_missing_file(spec: &ServiceSpec) -> String {
+    format!(
+        "if the path that the log names is in a mount, put the file back there; if it is in the image, {} brings it \
+         back",
+        fresh_container(spec)
     )
 }
 

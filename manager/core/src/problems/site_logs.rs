@@ -90,6 +90,8 @@ pub(super) fn rules_out_restart(error: LoggedError) -> bool {
             | LoggedError::SharedMemory
             | LoggedError::SequenceExhausted
             | LoggedError::DuplicateKey
+            | LoggedError::RefusedValue
+            | LoggedError::TransactionIds
             | LoggedError::CacheFull
     )
 }
@@ -113,6 +115,8 @@ fn is_about_client(error: LoggedError) -> bool {
             | LoggedError::Schema
             | LoggedError::Privilege
             | LoggedError::DuplicateKey
+            | LoggedError::RefusedValue
+            | LoggedError::Deadlock
             | LoggedError::Lock
             | LoggedError::QueryTimeout
             | LoggedError::ReadOnlyDatabase

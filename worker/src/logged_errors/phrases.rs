@@ -1,0 +1,376 @@
+//! Recognizes a common error in one line of a log.
+
+use shoal_proto::model::LoggedError;
+
+/// The messages of the C library, of common runtimes and of common databases, in lower case. `*` stands for any text.
+/// If a line has several, the first row counts.
+const PHRASES: &[(LoggedError, &[&str])] = &[
+    (LoggedError::SharedMemory, &["could not resize shared memory segment"]),
+    (
+        LoggedError::OpenFiles,
+        &["too many open files", "no file descriptors available"],
+    ),
+    (
+        LoggedError::Threads,
+        &[
+            "can't start new thread",
+            "unable to create native thread",
+            "can't fork",
+            "cannot fork",
+            "could not fork",
+        ],
+    ),
+    (
+        LoggedError::HeapFull,
+        &[
+            "javascript heap out of memory",
+            "java.lang.outofmemoryerror",
+            "allowed memory size of",
+        ],
+    ),
+    (
+        LoggedError::NoSpace,
+        &[
+            "no space left on device",
+            "disk quota exceeded",
+            "database or disk is full",
+        ],
+    ),
+    (LoggedError::ReadOnlyFiles, &["read-only file system"]),
+    (
+        LoggedError::DamagedData,
+        &[
+            "invalid page in block",
+            "could not read block",
+            "could not open file \"base/*no such file",
+            "could not locate a valid checkpoint record",
+            "required wal directory",
+            "database disk image is malformed",
+            "database page corruption",
+            "bad file format reading the append only file",
+        ],
+    ),
+    (
+        LoggedError::IncompatibleData,
+        &[
+            "database files are incompatible with server",
+            "can't handle rdb format version",
+        ],
+    ),
+    (
+        LoggedError::DataInUse,
+        &[
+            "pre-existing shared memory block",
+            "is another postmaster (pid *running in data directory",
+            "unable to lock ./ibdata1",
+            "can't lock aria control file",
+            "another mongod instance is already running",
+        ],
+    ),
+    (LoggedError::EmptyLockFile, &["lock file \"postmaster.pid\" is empty"]),
+    (
+        LoggedError::Privilege,
+        &["permission denied for ", "command denied to user"],
+    ),
+    (
+        LoggedError::MissingDatabase,
+        &["database \"*\" does not exist", "unknown database '"],
+    ),
+    (
+        LoggedError::Schema,
+        &[
+            "relation \"*\" does not exist",
+            "column * does not exist",
+            "table '*' doesn't exist",
+            "unknown column '",
+            "no such table: ",
+            "no such column: ",
+        ],
+    ),
+    (
+        LoggedError::Login,
+        &[
+            "password authentication failed",
+            "access denied for user",
+            "wrongpass ",
+            "noauth authentication",
+            "authenticationerror: authentication required",
+        ],
+    ),
+    (
+        LoggedError::ConnectionLimit,
+        &[
+            "too many clients already",
+            "remaining connection slots are reserved",
+            "too many connections",
+            "max number of clients reached",
+        ],
+    ),
+    (
+        LoggedError::PoolExhausted,
+        &[
+            "connection pool exhausted",
+            "queuepool limit of size",
+            "could not obtain a connection from the pool",
+            "connection is not available, request timed out",
+        ],
+    ),
+    (
+        LoggedError::Lock,
+        &[
+            "database is locked",
+            "due to lock timeout",
+            "lock wait timeout exceeded",
+        ],
+    ),
+    (
+        LoggedError::ReadOnlyDatabase,
+        &[
+            "in a read-only transaction",
+            "write against a read only replica",
+            "with the --read-only option",
+        ],
+    ),
+    (
+        LoggedError::QueryTimeout,
+        &["due to statement timeout", "maximum statement execution time exceeded"],
+    ),
+    (
+        LoggedError::PrivilegedPort,
+        &[
+            "bind() to *permission denied",
+            "bind: permission denied",
+            "listen eacces",
+        ],
+    ),
+    (LoggedError::SequenceExhausted, &["reached maximum value of sequence"]),
+    (
+        LoggedError::DuplicateKey,
+        &["duplicate key value violates", "duplicate entry '"],
+    ),
+    (
+        LoggedError::AccessRule,
+        &[
+            "no pg_hba.conf entry",
+            "pg_hba.conf rejects",
+            "is not permitted to log in",
+            "is not allowed to connect to this",
+        ],
+    ),
+    (
+        LoggedError::Configuration,
+        &[
+            "configuration file *contains errors",
+            "fatal config file error",
+            "[emerg] * directive ",
+        ],
+    ),
+    (
+        LoggedError::RefusedValue,
+        &[
+            "violates not-null constraint",
+            "violates foreign key constraint",
+            "violates check constraint",
+            "value too long for type",
+            "integer out of range",
+            "invalid input syntax for type",
+            "a foreign key constraint fails",
+            "data too long for column",
+            "doesn't have a default value",
+            "not null constraint failed",
+        ],
+    ),
+    (LoggedError::Deadlock, &["deadlock detected", "deadlock found when"]),
+    (LoggedError::TransactionIds, &["to avoid wraparound data loss"]),
+    (
+        LoggedError::ApiKey,
+        &[
+            "httperror 401",
+            "http error 401",
+            "401 client error",
+            "failed with status code 401",
+            "invalid api key provided",
+            "incorrect api key provided",
+            "invalidaccesskeyid",
+            "signaturedoesnotmatch",
+            "smtpauthenticationerror",
+            "535 5.7.8",
+        ],
+    ),
+    (
+        LoggedError::ApiQuota,
+        &[
+            "httperror 429",
+            "http error 429",
+            "429 client error",
+            "failed with status code 429",
+            "ratelimiterror",
+        ],
+    ),
+    (
+        LoggedError::ApiFailure,
+        &[
+            "httperror 50",
+            "http error 50",
+            " server error: *for url",
+            "failed with status code 50",
+        ],
+    ),
+    (
+        LoggedError::PidFile,
+        &[
+            "already running*.pid",
+            "already running*pid file",
+            "already running*pidfile",
+            "pid file *already exists",
+            "pidfile *already exists",
+        ],
+    ),
+    (
+        LoggedError::MissingVariable,
+        &[
+            "environment variable *is not set",
+            "missing required environment variable",
+            "missing environment variable",
+            "set the * environment variable",
+            ": unbound variable",
+            ": parameter not set",
+        ],
+    ),
+    (LoggedError::CacheFull, &["command not allowed when used memory"]),
+    (
+        LoggedError::Certificate,
+        &[
+            "certificate has expired",
+            "certificate verify failed",
+            "x509: certificate",
+            "pkix path ",
+        ],
+    ),
+    (
+        LoggedError::NameLookup,
+        &[
+            "could not translate host name",
+            "name or service not known",
+            "name does not resolve",
+            "temporary failure in name resolution",
+            "host not found in upstream",
+            "getaddrinfo enotfound",
+            "lookup *: no such host",
+            "java.net.unknownhostexception",
+        ],
+    ),
+    (LoggedError::ConnectionRefused, &["connection refused", "econnrefused"]),
+    (
+        LoggedError::LocalAddress,
+        &[
+            "cannot assign requested address",
+            "address not available",
+            "eaddrnotavail",
+        ],
+    ),
+    (LoggedError::AddressInUse, &["address already in use", "address in use"]),
+    (
+        LoggedError::ClosedConnection,
+        &[
+            "connection already closed",
+            "the connection is closed",
+            "server has gone away",
+        ],
+    ),
+    (
+        LoggedError::MissingCode,
+        &[
+            "no module named ",
+            "cannot find module '",
+            "error while loading shared libraries",
+        ],
+    ),
+    (
+        LoggedError::FilePermission,
+        &["permission denied", "attempt to write a readonly database"],
+    ),
+    // Not the C library's text alone, which a web server logs for each page that it lacks.
+    (
+        LoggedError::MissingFile,
+        &[
+            "filenotfounderror",
+            "enoent: no such file",
+            "failed to open stream: no such file",
+            "java.nio.file.nosuchfileexception",
+        ],
+    ),
+];
+
+pub(super) fn recognize(line: &str) -> Option<LoggedError> {
+    let line = normalized(line);
+    let (error, _) = PHRASES
+        .iter()
+        .find(|(_, phrases)| phrases.iter().any(|phrase| find_phrase(&line, phrase).is_some()))?;
+    Some(*error)
+}
+
+/// Returns the part of a line that reports this error, with the name of what it concerns. It is much faster than
+/// [`recognize`].
+pub(super) fn report_of(error: LoggedError, line: &str) -> Option<String> {
+    let line = normalized(line);
+    let rows = PHRASES.iter().filter(|(other, _)| *other == error);
+    let mut phrases = rows.flat_map(|(_, phrases)| *phrases);
+    phrases.find_map(|phrase| find_phrase(&line, phrase)).map(str::to_owned)
+}
+
+/// A log in JSON escapes the quotes of its messages.
+fn normalized(line: &str) -> String {
+    line.to_ascii_lowercase().replace("\\\"", "\"")
+}
+
+/// Returns the text that matches the phrase, up to the next space.
+fn find_phrase<'a>(line: &'a str, phrase: &str) -> Option<&'a str> {
+    let (first, last) = phrase.split_once('*').unwrap_or((phrase, ""));
+    let text = &line[line.find(first)?..];
+    let end = first.len() + text[first.len()..].find(last)? + last.len();
+    let rest_of_word = text[end..].split(' ').next().unwrap_or_default();
+    Some(&text[..end + rest_of_word.len()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_most_specific_phrase_of_a_line_counts() {
+        for (line, error) in [
+            (
+                r#"ERROR:  could not resize shared memory segment "/PostgreSQL.1" to 8 bytes: No space left on device"#,
+                Some(LoggedError::SharedMemory),
+            ),
+            (
+                "OSError: [Errno 28] No space left on device",
+                Some(LoggedError::NoSpace),
+            ),
+            (
+                "ERROR:  permission denied for table orders",
+                Some(LoggedError::Privilege),
+            ),
+            (
+                r#"open() "/srv/index.html" failed (13: Permission denied)"#,
+                Some(LoggedError::FilePermission),
+            ),
+            (
+                r#"{"msg": "relation \"orders\" does not exist"}"#,
+                Some(LoggedError::Schema),
+            ),
+            ("<HTTPError 401: 'Unauthorized'>", Some(LoggedError::ApiKey)),
+            (r#""GET /account HTTP/1.1" 401 Unauthorized"#, None),
+            (
+                "A server is already running. Check /data/server.pid.",
+                Some(LoggedError::PidFile),
+            ),
+            (r#"open() "/srv/.env" failed (2: No such file or directory)"#, None),
+            (r#"the page does not exist: relation "orders""#, None),
+            (r#""GET /too-many-open-files HTTP/1.1" 404"#, None),
+        ] {
+            assert_eq!(recognize(line), error, "{line}");
+        }
+    }
+}
