@@ -118,3 +118,7 @@ pub(crate) const BACKUP_SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a restore or a failover waits for its task to run. A container starts well within that time, and the command
 /// should not wait for a database's whole recovery.
 pub(crate) const RESTORED_TASK_WAIT: Duration = Duration::from_secs(10);
+
+/// How many levels of subdirectories an import searches for Traefik's dynamic files. The search may start at the root
+/// of a large repository.
+pub(crate) const TRAEFIK_DIRECTORY_DEPTH: usize = 3;

@@ -53,7 +53,7 @@ impl ImportArgs {
             let is_same = |other: Conversion| {
                 other.document == conversion.document && other.warnings.len() <= conversion.warnings.len()
             };
-            if !other.is_ok_and(is_same) {
+            if !other.is_ok_and(is_same) || alternative.files.has_assumed_rule() {
                 warnings.push(alternative.warning);
             }
         }

@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
+use serde_json::{Map, Value};
+use shoal_compose::{map_to_list, texts};
 use shoal_console::error::Error;
 use shoal_console::input;
 use shoal_traefik::Setup;
 
 use crate::failure::CommandError;
-use crate::limits::SPEC_BYTES_MAX;
-use crate::stack::document::{Deployment, Document, contains_file};
+use crate::limits::{SPEC_BYTES_MAX, TRAEFIK_DIRECTORY_DEPTH};
+use crate::stack::document::{ASSUMED_VALUE, Deployment, Document, contains_file, is_same_file};
 
 /// How a line begins that opens a section of Traefik's dynamic configuration, in YAML or TOML.
 const DYNAMIC_SECTIONS: [&str; 6] = ["http:", "tcp:", "tls:", "[http", "[tcp", "[tls"];
@@ -61,7 +62,7 @@ impl ImportFiles {
     fn stack_of(&self, path: &Path, document: &Value) -> Result<Option<usize>, Error> {
         let is_partial = |service: &Value| ["image", "build", "extends"].iter().all(|key| service[key].is_null());
         for (index, stack) in self.stacks.iter().enumerate().skip(1).rev() {
-            let usual = Deployment::with_any_of(&[stack[0].clone(), path.to_owned()])?.files;
+            let usual = Deployment::with_any_of(&[stack[0].clone(), path.to_owned()], self.env_files_of(index))?.files;
             let earlier = self.document(index)?.value;
             let mut services = document["services"].as_object().into_iter().flatten();
             let extends_service =
@@ -78,9 +79,17 @@ impl ImportFiles {
         (0..self.stacks.len()).filter(|index| !self.stacks[*index].is_empty())
     }
 
+    /// A stack in the converted stack's directory shares its `.env`, and so the files that replace that.
+    fn env_files_of(&self, index: usize) -> &[PathBuf] {
+        let directory = |index: usize| self.stacks[index].first().map(|file| file.with_file_name("."));
+        match (directory(0), directory(index)) {
+            (Some(own), Some(other)) if is_same_file(&own, &other) => &self.env_files,
+            _ => &[],
+        }
+    }
+
     fn document(&self, index: usize) -> Result<Document, Error> {
-        let env_files: &[PathBuf] = if index == 0 { &self.env_files } else { &[] };
-        Document::read(&self.stacks[index], env_files, self.assumed.as_deref())
+        Document::read(&self.stacks[index], self.env_files_of(index), self.assumed.as_deref())
     }
 
     pub(super) fn add_to(&self, setup: &mut Setup) -> Result<(), Error> {
@@ -107,6 +116,7 @@ impl ImportFiles {
             unset.extend(self.document(index)?.unset);
         }
         alternatives.retain(|alternative| alternative.files.stacks != self.stacks);
+        alternatives.extend(self.with_local_env_file()?);
         for name in unset {
             let warning = format!(
                 "the variable {name} is not set, and its value may change the result: set it as the deployment does."
@@ -121,7 +131,7 @@ impl ImportFiles {
     /// Gives a stack the files that Compose would choose, in their order, and then its other files.
     fn with_usual_files(&self, index: usize) -> Result<Alternative, Error> {
         let named = &self.stacks[index];
-        let mut usual = Deployment::with_any_of(named)?.files;
+        let mut usual = Deployment::with_any_of(named, self.env_files_of(index))?.files;
         let names: Vec<String> = usual.iter().map(|file| file.display().to_string()).collect();
         let warning = format!(
             "Compose would merge {}, which changes the result: name those files in that order, or set COMPOSE_FILE to \
@@ -137,6 +147,39 @@ impl ImportFiles {
         let mut files = self.clone();
         files.stacks[index] = usual;
         Ok(Alternative { files, warning })
+    }
+
+    /// The deployment may run in the working directory with `--project-directory`.
+    fn with_local_env_file(&self) -> Result<Option<Alternative>, Error> {
+        let local = PathBuf::from(".env");
+        let uses_defaults = !self.stacks[0].is_empty() && self.env_files.is_empty();
+        if !uses_defaults || !local.is_file() || contains_file(&self.default_env_files()?, &local) {
+            return Ok(None);
+        }
+        let warning =
+            "the .env of the working directory would change the result: name the deployment's file with --env-file.";
+        let mut files = self.clone();
+        files.env_files.push(local);
+        Ok(Some(Alternative {
+            files,
+            warning: warning.to_owned(),
+        }))
+    }
+
+    /// Returns whether the made-up value is in a router's rule. No result would show which routes the real one
+    /// overlaps.
+    pub(super) fn has_assumed_rule(&self) -> bool {
+        let mut labels = Vec::new();
+        for document in self.indexes().filter_map(|index| self.document(index).ok()) {
+            for service in document.value["services"].as_object().into_iter().flat_map(Map::values) {
+                for section in [&service["labels"], &service["deploy"]["labels"]] {
+                    labels.extend(texts(&map_to_list(section.clone())));
+                }
+            }
+        }
+        labels
+            .iter()
+            .any(|label| label.contains(".rule=") && label.contains(ASSUMED_VALUE))
     }
 
     fn with_later_stack_merged(&self, index: usize) -> Result<Vec<Alternative>, Error> {
@@ -171,16 +214,38 @@ impl ImportFiles {
         Ok(self.document(0)?.env_files)
     }
 
-    /// Returns the files with dynamic configuration that lie beside Traefik's named files, and were not named.
+    /// Returns the files with dynamic configuration that lie beside or below Traefik's named files, and were not named.
     pub(super) fn unnamed_dynamic_files(&self) -> BTreeSet<PathBuf> {
         let named: Vec<PathBuf> = self.traefik.iter().map(|(path, _)| path.clone()).collect();
         let mut unnamed = BTreeSet::new();
         for path in named.iter().filter(|path| has_dynamic_configuration(path)) {
-            let entries = fs::read_dir(path.with_file_name(".")).into_iter().flatten().flatten();
-            unnamed.extend(entries.map(|entry| path.with_file_name(entry.file_name())));
+            add_files(
+                path.parent().unwrap_or(Path::new("")),
+                TRAEFIK_DIRECTORY_DEPTH,
+                &mut unnamed,
+            );
         }
-        unnamed.retain(|path| !contains_file(&named, path) && has_dynamic_configuration(path));
+        // A file in TOML can only be named after its conversion to YAML.
+        let is_named = |path: &Path| {
+            ["yml", "yaml"]
+                .iter()
+                .any(|extension| contains_file(&named, &path.with_extension(extension)))
+        };
+        unnamed.retain(|path| !is_named(path) && has_dynamic_configuration(path));
         unnamed
+    }
+}
+
+/// Leaves out hidden directories, and does not follow links to others.
+fn add_files(directory: &Path, depth: usize, files: &mut BTreeSet<PathBuf>) {
+    for entry in fs::read_dir(directory.join(".")).into_iter().flatten().flatten() {
+        let path = directory.join(entry.file_name());
+        let is_hidden = entry.file_name().to_string_lossy().starts_with('.');
+        if !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            files.insert(path);
+        } else if depth > 0 && !is_hidden {
+            add_files(&path, depth - 1, files);
+        }
     }
 }
 

@@ -12,6 +12,8 @@ use super::files::{Reader, Variables, base};
 use super::load::{FileFlags, environment};
 use super::project::{ProjectFlags, default_override, env_files, path_separator};
 
+pub(crate) const ASSUMED_VALUE: &str = "unset-variable";
+
 /// The merged files, with the services of all profiles. A service's `env_file` keeps only the entries that could not be
 /// read. The variables of the others are in its `environment`.
 pub(crate) struct Document {
@@ -31,7 +33,7 @@ pub(crate) struct Deployment {
 }
 
 impl Document {
-    /// `given_env_files` replace `.env`. `assumed` is a variable that gets a made-up value.
+    /// `given_env_files` replace `.env`. `assumed` is a variable that gets [`ASSUMED_VALUE`].
     pub(crate) fn read(files: &[PathBuf], given_env_files: &[PathBuf], assumed: Option<&str>) -> Result<Self, Error> {
         let mut flags = FileFlags {
             compose_file: files.to_vec(),
@@ -40,15 +42,13 @@ impl Document {
         let directory = flags.directory()?;
         let mut outer = environment();
         flags.env_file = env_files(given_env_files, &directory, &outer)?;
-        if given_env_files.is_empty() {
-            for file in Deployment::with_any_of(files)?.env_files {
-                if !contains_file(&flags.env_file, &file) {
-                    flags.env_file.push(file);
-                }
+        for file in Deployment::with_any_of(files, given_env_files)?.env_files {
+            if !contains_file(&flags.env_file, &file) {
+                flags.env_file.push(file);
             }
         }
         if let Some(name) = assumed {
-            outer.entry(name.to_owned()).or_insert_with(|| "unknown".to_owned());
+            outer.entry(name.to_owned()).or_insert_with(|| ASSUMED_VALUE.to_owned());
         }
         let mut reader = Reader::new(Dialect::Project);
         let mut variables = reader.variables(&flags.env_file, &outer)?;
@@ -58,6 +58,7 @@ impl Document {
         let mut value = reader.merged(files, &directory, Some(&variables))?;
         reader.read_service_files(&mut value, &directory)?;
         for (_, service) in compose::services(&mut value) {
+            pass_on_variables(service, &variables);
             inline_env_files(&mut reader, service, &directory, &variables);
         }
         Ok(Self {
@@ -65,6 +66,18 @@ impl Document {
             env_files: flags.env_file,
             unset: reader.unset,
         })
+    }
+}
+
+/// Gives each entry of `environment` that is only a name the value of that variable.
+fn pass_on_variables(service: &mut Value, variables: &Variables) {
+    let entries = compose::texts(&compose::map_to_list(service["environment"].clone()));
+    let values: Variables = entries
+        .into_iter()
+        .filter_map(|name| Some((name.clone(), variables.get(&name)?.clone())))
+        .collect();
+    if !values.is_empty() {
+        *service = compose::merge_projects(service.take(), json!({"environment": values}));
     }
 }
 
@@ -79,11 +92,12 @@ fn inline_env_files(reader: &mut Reader, service: &mut Value, directory: &Path, 
     let mut unread = Vec::new();
     for entry in entries {
         let path = entry.as_str().or(entry["path"].as_str()).unwrap_or_default();
+        let file = base(directory).resolve(path);
+        if entry["required"] == false && !file.exists() {
+            continue;
+        }
         let look_up = |name: &str| variables.get(name).cloned();
-        if reader
-            .env_file(&base(directory).resolve(path), &mut from_files, &look_up)
-            .is_err()
-        {
+        if reader.env_file(&file, &mut from_files, &look_up).is_err() {
             unread.push(path.to_owned());
         }
     }
@@ -92,9 +106,9 @@ fn inline_env_files(reader: &mut Reader, service: &mut Value, directory: &Path, 
 
 impl Deployment {
     /// Returns the deployment of the first of these files that has one. It is empty if none has.
-    pub(crate) fn with_any_of(files: &[PathBuf]) -> Result<Self, Error> {
+    pub(crate) fn with_any_of(files: &[PathBuf], given_env_files: &[PathBuf]) -> Result<Self, Error> {
         for file in files {
-            if let Some(listed) = Self::listing(file)? {
+            if let Some(listed) = Self::listing(file, given_env_files)? {
                 return Ok(listed);
             }
         }
@@ -111,15 +125,20 @@ impl Deployment {
     }
 
     /// Looks for a `COMPOSE_FILE` that lists the file, in the working directory and in the file's own.
-    fn listing(file: &Path) -> Result<Option<Self>, Error> {
-        let mut directories = vec![Path::new("")];
-        // The paths of an exported list start at the working directory.
-        if !environment().contains_key("COMPOSE_FILE") {
-            directories.extend(file.parent());
+    fn listing(file: &Path, given_env_files: &[PathBuf]) -> Result<Option<Self>, Error> {
+        // An exported list is meant for the working directory.
+        let mut elsewhere = environment();
+        elsewhere.remove("COMPOSE_FILE");
+        let mut places = vec![(Path::new(""), environment())];
+        if let Some(parent) = file
+            .parent()
+            .filter(|parent| !is_same_file(&parent.join("."), Path::new(".")))
+        {
+            places.push((parent, elsewhere));
         }
-        for directory in directories {
-            let env_files = env_files(&[], directory, &environment())?;
-            let variables = Reader::default().variables(&env_files, &environment())?;
+        for (directory, outer) in places {
+            let env_files = env_files(given_env_files, directory, &outer)?;
+            let variables = Reader::default().variables(&env_files, &outer)?;
             let list = variables.get("COMPOSE_FILE").map_or("", String::as_str);
             let names = list.split(path_separator(&variables));
             let files: Vec<PathBuf> = names.map(|name| directory.join(name)).collect();
@@ -135,6 +154,6 @@ pub(crate) fn contains_file(files: &[PathBuf], file: &Path) -> bool {
     files.iter().any(|other| is_same_file(other, file))
 }
 
-fn is_same_file(one: &Path, other: &Path) -> bool {
+pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
     matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
 }

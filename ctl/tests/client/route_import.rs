@@ -66,7 +66,9 @@ fn run(services: &Value, statics: &str, flags: &str) -> Outcome {
 fn run_with_files(files: &[(&str, &str)], arguments: &str) -> Outcome {
     let directory = tempfile::TempDir::new().unwrap();
     for (name, content) in [("dynamic.yml", DYNAMIC)].iter().chain(files) {
-        std::fs::write(directory.path().join(name), content).unwrap();
+        let path = directory.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, content).unwrap();
     }
     let mut command = Command::new(SHOAL);
     command
@@ -740,6 +742,58 @@ services:
         } else {
             assert_eq!(outcome.code, 0, "{name}: {notes}");
             assert_eq!(outcome.labels()["shoal.route.allow"], "10.0.0.0/8,fd00::/8", "{name}");
+        }
+    }
+}
+
+#[test]
+fn variables_reach_every_file_that_the_deployment_gives_them_to() {
+    let stack = json!({"services": app("routers.site.rule=Host(`a.test`)")}).to_string();
+    let edge = "
+services:
+  proxy:
+    image: traefik
+    ports: ['80:80']
+    command: --entrypoints.web.address=:80 --providers.swarm --providers.file.directory=/conf
+    environment: [TRAEFIK_ENTRYPOINTS_WEB_HTTP_MIDDLEWARES]";
+    let guard = "TRAEFIK_ENTRYPOINTS_WEB_HTTP_MIDDLEWARES=lan@file";
+    let overlay = "services: {app: {deploy: {labels: [traefik.http.routers.site.middlewares=lan@file]}}}";
+    let admin = "services: {admin: {image: a, deploy: {labels: ['traefik.http.routers.a.rule=Host(`${DOMAIN}`)']}}}";
+    for (variables, (name, content), flags, warning) in [
+        (guard, ("unused", ""), "", None),
+        (
+            "COMPOSE_FILE=app.yml:prod.yml",
+            ("prod.yml", overlay),
+            "",
+            Some("would merge"),
+        ),
+        (
+            "",
+            ("admin.yml", admin),
+            "--traefik admin.yml",
+            Some("DOMAIN is not set, and its value"),
+        ),
+        (
+            "",
+            ("tls/options.yml", "tls: {}"),
+            "",
+            Some("tls/options.yml may guard"),
+        ),
+    ] {
+        let files = [
+            ("app.yml", stack.as_str()),
+            ("edge.yml", edge),
+            ("prod.env", variables),
+            (name, content),
+        ];
+        let arguments = format!("app.yml --env-file prod.env --traefik edge.yml --traefik dynamic.yml {flags}");
+        let outcome = run_with_files(&files, &arguments);
+        let notes = &outcome.notes;
+        if let Some(warning) = warning {
+            assert_eq!(outcome.code, 2, "{notes}");
+            assert!(notes.contains(warning), "{warning}: {notes}");
+        } else {
+            assert_eq!(outcome.labels()["shoal.route.allow"], "10.0.0.0/8,fd00::/8", "{notes}");
         }
     }
 }
