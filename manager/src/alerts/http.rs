@@ -67,7 +67,7 @@ pub(super) fn interpret(spec: &AlertChannelSpec, response: &Response<Bytes>) -> 
     let scope = match status.as_u16() {
         400 | 409 | 413 | 422 => FailureScope::Message,
         // A user's own program or its firewall may also answer one message with these.
-        403 | 404 | 406 | 500 if spec.kind == ChannelKind::Webhook => FailureScope::Message,
+        403 | 404 | 406 if spec.kind == ChannelKind::Webhook => FailureScope::Message,
         // So may a filter in front of any receiver, but they also occur while it is down.
         403 | 406 | 451 | 500..=599 => FailureScope::Unclear,
         _ => FailureScope::Channel,

@@ -9,7 +9,8 @@ use shoal_proto::model::{AlertChannel, Announced, DeliveryRetry, ProblemId, Prob
 
 use super::message::{Message, Purpose};
 use crate::limits::{
-    DEFERRED_MAIL_INTERVAL, DEFERRED_MAILS_MAX, DELIVERY_BACKOFF, DELIVERY_GIVE_UP, MESSAGE_RECORDS_MAX,
+    DEFERRED_MAIL_INTERVAL, DEFERRED_MAILS_APART, DEFERRED_MAILS_MAX, DELIVERY_BACKOFF, DELIVERY_GIVE_UP,
+    MESSAGE_RECORDS_MAX,
 };
 use crate::store::Tables;
 
@@ -200,7 +201,7 @@ impl DeferredMails {
         if recipients.is_empty() || news.is_empty() || is_given_up {
             return;
         }
-        if self.0.len() >= DEFERRED_MAILS_MAX
+        if self.0.len() >= DEFERRED_MAILS_APART
             && let Some(index) = self.mail_to_extend(message, recipients)
         {
             self.0[index].news.extend(news);

@@ -971,8 +971,14 @@ fn a_recipient_that_is_deferred_for_long_misses_no_news() {
         swarm.start(&problem(Rule::CrashLoop, &format!("web{number}"), None));
         swarm.run(5);
     }
+    swarm.broken[0].1 = failure_of(FailureScope::Recipients {
+        deferred: vec!["ann".to_owned(), "bob".to_owned()],
+        rejection: None,
+    });
+    swarm.start(&problem(Rule::CrashLoop, "last", None));
+    swarm.run(5);
     swarm.broken.clear();
-    assert_eq!(swarm.run(600).concat().matches('+').count(), 25);
+    assert_eq!(swarm.run(600).concat().matches('+').count(), 26);
     assert_eq!(failure_of_ops(&swarm), None);
 }
 

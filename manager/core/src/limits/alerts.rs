@@ -49,9 +49,11 @@ pub(crate) const REMINDER_RETRY: Duration = Duration::from_mins(1);
 
 /// The pause before a mail is sent again to its deferred recipients. Greylisting usually lasts this long.
 pub(crate) const DEFERRED_MAIL_INTERVAL: Duration = Duration::from_mins(5);
-/// The maximum mails of a channel that wait for that, so that a full mailbox causes few requests. Further news
-/// joins one of them.
-pub(crate) const DEFERRED_MAILS_MAX: usize = 20;
+/// Once this many mails of a channel wait for that, further news joins one with the same recipients, so that a full
+/// mailbox causes few requests.
+pub(crate) const DEFERRED_MAILS_APART: usize = 20;
+/// The maximum waiting mails, including those for other recipients.
+pub(crate) const DEFERRED_MAILS_MAX: usize = 100;
 
 /// The shortest interval between reminders, which keeps them within the receivers' rate limits.
 pub(crate) const REMINDER_INTERVAL_MIN: Duration = Duration::from_mins(1);
@@ -88,3 +90,6 @@ pub(crate) const EXCERPT_LINE_BYTES: usize = 240;
 
 /// A task that failed longer than this before a problem began has nothing to do with it.
 pub(crate) const EXCERPT_LEAD: Duration = Duration::from_mins(5);
+
+/// How long a restarted database must have run without an error for the first one to date the damage.
+pub(crate) const DAMAGE_CLEAN_LOG: Duration = Duration::from_hours(1);
