@@ -95,9 +95,12 @@ fn replaces(tables: &Tables, new: &ServiceSpec, old: &Service) -> bool {
     };
     let already_started = tables.service_named(&new.name).filter(|service| !service.is_held);
     let shares_data = already_started.is_some_and(|service| {
-        // An earlier release without `--prune` may have left it waiting for the old database.
+        // An earlier release without `--prune` may have left it waiting for the old database, or the user may have
+        // stopped it.
         let mut tasks = tables.service_tasks(service.id);
-        writes_old_data(&service.spec) && !tasks.any(|task| is_live(task) && waits_for_other_server(task))
+        let is_waiting = tasks.any(|task| is_live(task) && waits_for_other_server(task));
+        let is_resumed = service.spec.is_stopped() && !new.is_stopped();
+        writes_old_data(&service.spec) && !is_waiting && !is_resumed
     });
     let takes_data = writes_old_data(new) && !shares_data;
     let old_ports = host_ports(&old.spec);

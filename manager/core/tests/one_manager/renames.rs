@@ -4,7 +4,7 @@ use shoal_proto::model::{
     BindOptions, ControlRequest, Mount, MountKind, ReleasePolicy, ReleaseTarget, RevisionState, ServiceMode,
     ServiceSpec, VolumeOptions,
 };
-use shoal_syntax::label::HOME;
+use shoal_syntax::label::{HOME, STOPPED};
 
 use super::stack::{Swarm, atomic, compose, labelled, service, specs};
 
@@ -100,13 +100,15 @@ fn pruning_frees_the_data_for_a_database_that_already_waits_for_it() {
     let db = databases().remove(0);
     let mut new = renamed(&db, "s_new");
     new.task.container.args = vec!["wait for data".to_owned()];
-    let mut swarm = Swarm::new();
-    release(&mut swarm, "s", atomic(), &[&db]);
-    swarm.wait(31);
-    release(&mut swarm, "s", atomic(), &[&db, &new]);
-    swarm.wait(3);
-    release(&mut swarm, "s", atomic(), &[&new]);
-    assert_eq!(swarm.running(), "");
+    for earlier in [new.clone(), labelled(new.clone(), STOPPED, "true")] {
+        let mut swarm = Swarm::new();
+        release(&mut swarm, "s", atomic(), &[&db]);
+        swarm.wait(31);
+        release(&mut swarm, "s", atomic(), &[&db, &earlier]);
+        swarm.wait(3);
+        release(&mut swarm, "s", atomic(), &[&new]);
+        assert_eq!(swarm.running(), "");
+    }
 }
 
 #[test]
