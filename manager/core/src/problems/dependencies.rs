@@ -94,10 +94,16 @@ impl<'a> Dependencies<'a> {
         servers
     }
 
-    /// Returns the problems that these services have while they are down.
-    pub(super) fn suspects(&self) -> Vec<Suspect> {
+    /// Returns the problems that these services have while they are down. A service that declares a dependency on
+    /// `dependent`, as a worker may on its site, is left out: its message must not stand for the site's outage.
+    pub(super) fn suspects(&self, dependent: &Service) -> Vec<Suspect> {
+        let is_client = |other: &Service| {
+            let declared = other.spec.dependencies().unwrap_or_default();
+            declared.iter().any(|(name, _)| *name == dependent.spec.name)
+        };
+        let neighbours = self.neighbours.iter().filter(|other| !is_client(other));
         let mut suspects = Vec::new();
-        for service in self.all() {
+        for service in self.declared.iter().chain(neighbours) {
             suspects.push(Suspect {
                 key: Key::new(Subject::Service(service.id), AVAILABILITY),
                 is_certain: self.declared.iter().any(|other| other.id == service.id),

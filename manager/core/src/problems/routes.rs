@@ -131,7 +131,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     };
     finding.cause = Some(Key::new(Subject::Service(service.id), AVAILABILITY));
     if !has_own_cause {
-        finding.suspects = dependencies.suspects();
+        finding.suspects = dependencies.suspects(service);
     }
     for other in &dependencies.declared {
         finding.suspects.extend(route_suspects(tables, other));

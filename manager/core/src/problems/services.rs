@@ -464,7 +464,7 @@ impl AvailabilityRules<'_> {
         let maintenance_until = excuses::for_tasks(check, self.dependencies.all(), failed_at).unwrap_or_default();
         let Some(finding) = check.availability() else { return };
         finding.expected_until = finding.expected_until.max(maintenance_until);
-        finding.suspects.extend(self.dependencies.suspects());
+        finding.suspects.extend(self.dependencies.suspects(self.service));
         if finding.problem.rule == Rule::JobFailed {
             for other in self.dependencies.all() {
                 finding.delay = JOB_CAUSE_WAIT;

@@ -459,6 +459,27 @@ fn a_crash_loop_names_the_site_behind_a_chain_and_the_end_of_the_backoff() {
 }
 
 #[test]
+fn a_failing_worker_does_not_hide_the_outage_of_its_site() {
+    let mut swarm = Swarm::new();
+    swarm.create(probed(in_stack("shop", "web", service("web", 1))));
+    swarm.create(labelled(
+        "depends-on",
+        "web",
+        in_stack("shop", "worker", service("error-killed", 1)),
+    ));
+    swarm.wait(60);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(130);
+    let announced = swarm.announced();
+    let mut names: Vec<&str> = announced
+        .iter()
+        .map(|record| record.problem.subject.name.as_str())
+        .collect();
+    names.sort_unstable();
+    assert_eq!(names, [SITE, "shop_worker"]);
+}
+
+#[test]
 fn a_run_that_the_user_has_stopped_is_described_as_stopped() {
     let mut swarm = Swarm::new();
     swarm.create(labelled("schedule", "0 * * * *", job("endless")));
