@@ -73,8 +73,11 @@ impl ErrorWatch {
                 *counts.entry(*error).or_default() += 1;
             }
         }
-        let (error, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
-        (count >= LOGGED_ERROR_REPEATS).then_some(error)
+        counts.retain(|_, count| *count >= LOGGED_ERROR_REPEATS);
+        // Lost data causes other errors, and has the most urgent fix.
+        let rank = |(error, count): &(LoggedError, usize)| (error.may_mean_lost_data(), *count);
+        let (error, _) = counts.into_iter().max_by_key(rank)?;
+        Some(error)
     }
 }
 

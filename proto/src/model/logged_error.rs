@@ -29,6 +29,7 @@ pub enum LoggedError {
     // Its connections to servers
     NameLookup,
     ConnectionRefused,
+    Unreachable,
     Certificate,
     Login,
     AccessRule,
@@ -55,6 +56,7 @@ pub enum LoggedError {
     TransactionIds,
     ReadOnlyDatabase,
     CacheFull,
+    WrongKeyType,
     DamagedData,
     IncompatibleData,
     DataInUse,
@@ -65,7 +67,7 @@ pub enum LoggedError {
 }
 
 impl LoggedError {
-    /// Returns whether a backup could repair it.
+    /// Returns whether a database reports data as damaged or missing.
     #[must_use]
     pub fn may_mean_lost_data(self) -> bool {
         matches!(self, Self::Schema | Self::MissingDatabase | Self::DamagedData)

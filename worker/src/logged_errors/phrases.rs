@@ -260,6 +260,17 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "java.net.unknownhostexception",
         ],
     ),
+    (LoggedError::WrongKeyType, &["wrongtype operation against a key"]),
+    (
+        LoggedError::Unreachable,
+        &[
+            "no route to host",
+            "host is unreachable",
+            "network is unreachable",
+            "ehostunreach",
+            "enetunreach",
+        ],
+    ),
     (LoggedError::ConnectionRefused, &["connection refused", "econnrefused"]),
     (
         LoggedError::LocalAddress,
@@ -307,6 +318,11 @@ pub(super) fn recognize(line: &str) -> Option<LoggedError> {
     let (error, _) = PHRASES
         .iter()
         .find(|(_, phrases)| phrases.iter().any(|phrase| find_phrase(&line, phrase).is_some()))?;
+    // Programs warn of the optional settings that they lack.
+    let may_be_optional = matches!(error, LoggedError::MissingVariable | LoggedError::MissingFile);
+    if may_be_optional && line.contains("warn") {
+        return None;
+    }
     Some(*error)
 }
 
@@ -367,6 +383,7 @@ mod tests {
                 Some(LoggedError::PidFile),
             ),
             (r#"open() "/srv/.env" failed (2: No such file or directory)"#, None),
+            ("WARN environment variable SENTRY_DSN is not set", None),
             (r#"the page does not exist: relation "orders""#, None),
             (r#""GET /too-many-open-files HTTP/1.1" 404"#, None),
         ] {

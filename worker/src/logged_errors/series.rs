@@ -11,9 +11,12 @@ use shoal_proto::model::{LoggedError, Timestamp};
 use super::phrases::report_of;
 use crate::limits::{ERROR_SERIES_BYTES, ERROR_SERIES_GAP, LOGGED_ERROR_AGE_MAX};
 
-/// Returns `None` if the series may begin before the part of the log that is searched. Blocks.
+/// Returns `None` if the start is in doubt, as when it may precede the part of the log that is searched. Blocks.
 pub(super) fn start(log: &Path, error: LoggedError, now: Timestamp) -> Option<Timestamp> {
-    let is_whole_log = log.metadata().ok()?.len() <= ERROR_SERIES_BYTES;
+    let was_rotated = ["1", "1.gz"]
+        .iter()
+        .any(|suffix| log.with_added_extension(suffix).exists());
+    let is_whole_log = log.metadata().ok()?.len() <= ERROR_SERIES_BYTES && !was_rotated;
     let records = read_log_end(log, ERROR_SERIES_BYTES).ok()?;
     let start = start_among(&records, error, now)?;
     let has_gap_before = start.since(records.first()?.time) > ERROR_SERIES_GAP;
@@ -33,15 +36,21 @@ fn start_among(records: &[LogRecord], error: LoggedError, now: Timestamp) -> Opt
     }
     let (usual, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
     // Any damaged file matters, but another missing table is probably a mistyped query.
-    let is_related = |text: String| error == LoggedError::DamagedData || text == usual;
+    let is_damage = error == LoggedError::DamagedData;
+    let is_related = |text: String| is_damage || text == usual;
     let mut start = now;
     for record in records.iter().rev() {
         if start.since(record.time) > ERROR_SERIES_GAP {
             break;
         }
-        if report(record).is_some_and(is_related) {
-            start = record.time;
+        if !report(record).is_some_and(is_related) {
+            continue;
         }
+        // The table may have been created and filled during the pause.
+        if !is_damage && start.since(record.time) > LOGGED_ERROR_AGE_MAX {
+            return None;
+        }
+        start = record.time;
     }
     Some(start)
 }
@@ -73,10 +82,28 @@ mod tests {
         let log = records(&[
             (0, r#"ERROR:  relation "orders" does not exist"#),
             (490, r#"ERROR:  relation "ordres" does not exist"#),
-            (500, r#"ERROR:  relation "orders" does not exist at character 13"#),
+            (539, r#"ERROR:  relation "orders" does not exist at character 13"#),
             (540, r#"ERROR:  relation "orders" does not exist at character 22"#),
         ]);
-        assert_eq!(start_among(&log, LoggedError::Schema, at(540)), Some(at(500)));
+        assert_eq!(start_among(&log, LoggedError::Schema, at(540)), Some(at(539)));
+    }
+
+    #[test]
+    fn a_pause_leaves_the_loss_of_a_table_undated() {
+        let error = r#"ERROR:  relation "orders" does not exist"#;
+        let log = records(&[(10, error), (40, error)]);
+        assert_eq!(start_among(&log, LoggedError::Schema, at(40)), None);
+    }
+
+    #[test]
+    fn a_rotated_log_may_hide_the_start() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = directory.path().join("db-json.log");
+        let line = r#"{"log":"invalid page in block 3\n","stream":"stderr","time":"1970-01-01T00:10:00Z"}"#;
+        std::fs::write(&log, format!("{line}\n")).unwrap();
+        assert_eq!(start(&log, LoggedError::DamagedData, at(10)), Some(at(10)));
+        std::fs::write(directory.path().join("db-json.log.1"), "").unwrap();
+        assert_eq!(start(&log, LoggedError::DamagedData, at(10)), None);
     }
 
     #[test]

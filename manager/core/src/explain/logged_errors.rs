@@ -46,13 +46,15 @@ const FOR_ACCESS_RULE: &str =
 const FOR_MISSING_DATABASE: &str =
     "correct the database's name in the settings, or create it; if it was dropped, restore a backup";
 const FOR_SCHEMA: &str = "run the migration that this version needs, or deploy the version that matches the database; \
-    if a table was dropped, restore a backup";
+    if the table exists, check the user's search_path; if it was dropped, restore a backup";
 const FOR_PRIVILEGE: &str = "grant the privilege that the log names, as the database's administrator";
 const FOR_DUPLICATE_KEY: &str =
     "if rows were imported with their IDs, move the table's sequence past them, as with setval";
 const FOR_LOCK: &str = "end the session, job or program that holds the lock";
 const FOR_READ_ONLY_DATABASE: &str = "point it at the primary server, or turn off that server's read-only setting, \
     such as default_transaction_read_only";
+const FOR_WRONG_KEY_TYPE: &str =
+    "find the key that the failing command uses, and set it aside with RENAME in redis-cli";
 const FOR_CACHE_FULL: &str = "raise maxmemory, or if Redis holds only a cache, set maxmemory-policy to allkeys-lru";
 const FOR_DAMAGED_DATA: &str = "check the database's disk; if the log names a repair tool, try it on a copy of the \
     files, and otherwise restore a backup";
@@ -87,6 +89,8 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::TransactionIds => "that PostgreSQL refuses writes, because it has run out of transaction IDs",
         LoggedError::NameLookup => "a host name that does not resolve",
         LoggedError::ConnectionRefused => "that a server refuses the connection",
+        LoggedError::Unreachable => "that a server's address cannot be reached",
+        LoggedError::WrongKeyType => "that a key in Redis holds another type of value than it expects",
         LoggedError::Certificate => "that a server's certificate has expired or is not trusted",
         LoggedError::AccessRule => "that the database's access rules refuse the login",
         LoggedError::Login => "that the database rejects the user name or the password",
@@ -135,9 +139,11 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
             in_compose_file(spec, "environment.NAME", "VALUE")
         ),
         LoggedError::MissingFile => for_missing_file(spec),
+        LoggedError::Unreachable => for_unreachable_server(spec, &restart),
+        LoggedError::WrongKeyType => FOR_WRONG_KEY_TYPE.to_owned(),
         LoggedError::PidFile => format!(
-            "if no other task uses that file, delete it with `shoal service run {name} rm PATH`, with the path from \
-             the log"
+            "if no other task uses the file that the log names, delete it with `shoal service run {name} rm PATH`; if \
+             the entry point runs no other command, delete it in the volume on the task's node"
         ),
         LoggedError::ConnectionLimit => format!(
             "restart the client that holds the connections, as with {restart}; then give the clients smaller pools, \
@@ -195,6 +201,14 @@ fn for_empty_lock_file(spec: &ServiceSpec) -> String {
         spec.name,
         targets.join(" ")
     )
+}
+
+fn for_unreachable_server(spec: &ServiceSpec, restart: &str) -> String {
+    let mut advice = "check that the server is up and still has that address".to_owned();
+    if !spec.task.container.hosts.is_empty() {
+        advice += "; if it has moved, correct the service's extra_hosts";
+    }
+    format!("{advice}; if it is a service that has a new task, {restart} makes the client look it up again")
 }
 
 fn for_missing_file(spec: &ServiceSpec) -> String {

@@ -7,9 +7,10 @@ use super::task_fixes::{logs_command, restart_command};
 use super::waits::{Link, reported_tasks};
 use crate::explain::logged_errors::{describe, remedy};
 use crate::explain::remedies::in_compose_file;
+use crate::limits::DAMAGE_CLEAN_LOG;
 use crate::names::task_name;
 use crate::store::Tables;
-use crate::volumes::advice::for_damaged_files;
+use crate::volumes::advice::{backup_may_help, for_damaged_files};
 
 /// The size of `/dev/shm` that a fix advises. Only the part in use takes memory.
 const SHARED_MEMORY_SIZE: &str = "1g";
@@ -38,12 +39,15 @@ pub(super) fn logged_cause(
 ) -> Option<LoggedCause> {
     let of_site = logged_by(check, site);
     // A database passes its errors on to its clients, so one that both log comes from the server.
+    let comes_from_server = |error: LoggedError| {
+        of_site.is_none_or(|own| own.error == error || may_be_an_effect(own.error)) || error.may_mean_lost_data()
+    };
     let of_server = servers
         .iter()
         .filter_map(|server| logged_by(check, server))
-        .find(|logged| of_site.is_none_or(|own| own.error == logged.error));
+        .find(|logged| comes_from_server(logged.error));
     let Logged { link, error } = match of_server {
-        Some(logged) if of_site.is_none() || !is_about_client(logged.error) => logged,
+        Some(logged) if of_site.is_none_or(|own| own.error != logged.error) || !is_about_client(logged.error) => logged,
         Some(_) | None => of_site?,
     };
     let cause = format!("The log of task {} reports {}.", task_name(link.task), describe(error));
@@ -57,14 +61,14 @@ pub(super) fn logged_cause(
         sentence(&remedy),
         logs_command(&link.service.spec.name)
     );
-    if error.may_mean_lost_data() && onset.is_some() {
+    if backup_may_help(error) && onset.is_some() {
         // If a server logs the error, another server's backup is of no use.
         let owners = match of_server {
             Some(logged) => vec![logged.link.service],
             None => [servers, &[site]].concat(),
         };
         // Only the server itself can tell that its data is at fault.
-        let logged_since = of_server.and_then(|logged| logged.link.activity.logged_since);
+        let logged_since = of_server.and_then(|logged| start_of_errors(check.tables, logged.link));
         let damaged_since = logged_since.zip(onset).map(|(logged, failed)| logged.min(failed));
         let mut restores = owners
             .iter()
@@ -94,6 +98,21 @@ pub(super) fn rules_out_restart(error: LoggedError) -> bool {
             | LoggedError::TransactionIds
             | LoggedError::CacheFull
     )
+}
+
+/// Returns whether a site may log this only because it has failed, as for a missing error page.
+fn may_be_an_effect(error: LoggedError) -> bool {
+    matches!(error, LoggedError::ApiFailure | LoggedError::MissingFile)
+}
+
+/// Returns `None` if the errors may have begun in the log of the task's predecessor.
+fn start_of_errors(tables: &Tables, link: Link<'_>) -> Option<Timestamp> {
+    let since = link.activity.logged_since?;
+    let created_at = link.task.meta.created_at;
+    let mut tasks = tables.service_tasks(link.service.id);
+    let has_predecessor = tasks.any(|task| task.meta.created_at < created_at && task.slot == link.task.slot);
+    let is_recent_restart = has_predecessor && since.since(created_at) < DAMAGE_CLEAN_LOG;
+    (!is_recent_restart).then_some(since)
 }
 
 fn logged_by<'a>(check: &Check<'a>, service: &'a Service) -> Option<Logged<'a>> {

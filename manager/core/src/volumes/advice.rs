@@ -340,12 +340,16 @@ pub(crate) fn for_damaged_files(
     ))
 }
 
+pub(crate) fn backup_may_help(error: LoggedError) -> bool {
+    error.may_mean_lost_data() || error == LoggedError::MissingFile
+}
+
 /// Like [`for_damaged_files`], for the slot of a task that keeps failing.
 pub(crate) fn for_failing_slot(tables: &Tables, task: &Task) -> Option<String> {
     let slot = tables.slot_tasks((task.service, Slot::of(task)));
     let ended = slot.iter().rev().filter(|task| task.status.state.is_terminal());
     let error = ended.clone().next().and_then(|task| last_logged_error(task));
-    if error.is_some_and(|error| !error.may_mean_lost_data()) {
+    if error.is_some_and(|error| !backup_may_help(error)) {
         return None;
     }
     let damaged = ended.take_while(|task| last_logged_error(task) == Some(LoggedError::DamagedData));

@@ -101,6 +101,16 @@ fn the_fix_concerns_the_service_at_which_the_error_arises() {
             restart,
         ),
         (
+            &[("shop_web", LoggedError::ApiFailure), ("shop_db", SharedMemory)],
+            "shop_db.1 reports that PostgreSQL's",
+            enlarge,
+        ),
+        (
+            &[("shop_web", ClosedConnection), ("shop_db", LoggedError::Schema)],
+            "shop_db.1 reports that a table",
+            "shoal service logs --tail 20 shop_db",
+        ),
+        (
             &[("shop_web", Unknown), ("bank_db", SharedMemory)],
             "The program itself answers",
             logs,
