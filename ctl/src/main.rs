@@ -20,6 +20,7 @@ mod hosts;
 mod image;
 mod limits;
 mod login;
+mod managers;
 mod migrate;
 mod moves;
 mod network;

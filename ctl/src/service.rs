@@ -33,7 +33,7 @@ pub(crate) use exec::exec_in_task;
 pub(crate) use host_access::check_host_access;
 pub(crate) use list::list_services;
 pub(crate) use logs::print_logs;
-pub(crate) use run::run_task;
+pub(crate) use run::{run_task, set_command};
 pub(crate) use stats::print_stats;
 pub(crate) use tasks::{TaskListFlags, render_tasks, slot_or_node};
 pub(crate) use watch::{watch_start, watch_without_progress};

@@ -21,7 +21,6 @@ mod kept_images;
 mod list;
 mod load;
 mod manager_tags;
-mod managers;
 mod manual_changes;
 mod members;
 mod name;

@@ -15,10 +15,15 @@ use tokio::time::{sleep, timeout};
 
 use crate::container::{check_terminal, run_one_off};
 use crate::flags::pair::{variable, with_inherited_value};
+use crate::flags::shell_split::ShellWords;
 use crate::limits::ONE_OFF_END_WAIT;
+use crate::managers::managers_are_current;
 
 #[derive(Args, Debug)]
 pub(crate) struct ServiceRunArgs {
+    /// Replace the entrypoint, and drop the service's command
+    #[arg(long, value_name = "command")]
+    entrypoint: Option<ShellWords>,
     /// Set environment variables
     #[arg(short, long, value_name = "list", value_parser = variable)]
     env: Vec<String>,
@@ -41,6 +46,7 @@ pub(crate) struct ServiceRunArgs {
 
 pub(super) async fn run(args: ServiceRunArgs, client: &Client) -> Result<u8, Error> {
     let ServiceRunArgs {
+        entrypoint,
         env,
         interactive,
         tty,
@@ -50,8 +56,7 @@ pub(super) async fn run(args: ServiceRunArgs, client: &Client) -> Result<u8, Err
     } = args;
     check_terminal(tty, interactive)?;
     let service = words.remove(0);
-    let spec = OneOffSpec {
-        args: words,
+    let mut spec = OneOffSpec {
         env: env.iter().map(|entry| with_inherited_value(entry)).collect(),
         user: user.unwrap_or_default(),
         dir: workdir.unwrap_or_default(),
@@ -59,7 +64,37 @@ pub(super) async fn run(args: ServiceRunArgs, client: &Client) -> Result<u8, Err
         open_stdin: interactive,
         ..OneOffSpec::default()
     };
+    set_command(&mut spec, entrypoint.as_ref(), &words)?;
+    if entrypoint.is_some() && !managers_are_current(client).await? {
+        return Err(Error::usage(
+            "the managers are too old to run another entrypoint",
+            "upgrade them, or omit --entrypoint",
+        ));
+    }
     run_task(client, &service, &spec).await
+}
+
+/// Enters the value of `--entrypoint`, and the arguments after the service's name, in the task's spec.
+pub(crate) fn set_command(
+    spec: &mut OneOffSpec,
+    entrypoint: Option<&ShellWords>,
+    words: &[String],
+) -> Result<(), Error> {
+    match entrypoint {
+        Some(ShellWords(entrypoint)) => {
+            spec.command = [entrypoint, words].concat();
+            spec.args.clear();
+            if spec.command.is_empty() {
+                return Err(Error::usage(
+                    "an empty --entrypoint needs a command",
+                    "add one after the service",
+                ));
+            }
+        }
+        None if !words.is_empty() => spec.args = words.to_vec(),
+        None => {}
+    }
+    Ok(())
 }
 
 /// Runs a one-off task in the foreground, and returns its exit code.

@@ -18,13 +18,13 @@ use super::deploy::DeployFlags;
 use super::disk::LocalDisk;
 use super::facts;
 use super::files::base;
-use super::managers::managers_are_current;
 use super::members::stack_services;
 use super::outline::Outline;
 use super::prepare::Prepared;
 use super::project::ProjectFlags;
 use super::transfer::Sender;
 use crate::limits::UNSENT_CHECK_TIMEOUT;
+use crate::managers::managers_are_current;
 
 /// Returns the project with its bind mounts but without its services, or `None` if there are no files.
 pub(super) fn outline(project: &ProjectFlags) -> Result<Option<Stack>, Error> {

@@ -22,11 +22,11 @@ use shoal_syntax::label::{PRE_STOP, STOPPED};
 use tokio::time::{Instant, timeout};
 
 use super::containers::{Snapshot, container_id, has_started, is_running};
-use super::managers::managers_are_current;
 use super::order::stages;
 use super::remove::remove_services;
 use super::wait::{self, Pauses, grace_period, send_signal};
 use crate::limits::CONCURRENT_CONTAINERS_MAX;
+use crate::managers::managers_are_current;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {

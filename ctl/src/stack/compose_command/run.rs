@@ -20,12 +20,12 @@ use super::readiness;
 use crate::container::check_terminal;
 use crate::flags::pair::environment;
 use crate::flags::shell_split::ShellWords;
-use crate::service::run_task;
+use crate::managers::managers_are_current;
+use crate::service::{run_task, set_command};
 use crate::stack::deploy::DeployFlags;
 use crate::stack::edits::release_changes;
 use crate::stack::images::ImageFlags;
 use crate::stack::load::FileFlags;
-use crate::stack::managers::managers_are_current;
 use crate::stack::project::ProjectFlags;
 use crate::stack::select::{self, Names};
 
@@ -158,20 +158,7 @@ pub(super) async fn run(args: RunArgs, project: &ProjectFlags, client: &Client) 
 impl CommandFlags {
     /// Enters the flags in the task's spec. `words` are the arguments after the service's name.
     fn apply(&self, words: &[String], spec: &mut OneOffSpec) -> Result<(), Error> {
-        match &self.entrypoint {
-            Some(ShellWords(entrypoint)) => {
-                spec.command = [entrypoint, words].concat();
-                spec.args.clear();
-                if spec.command.is_empty() {
-                    return Err(Error::usage(
-                        "an empty --entrypoint needs a command",
-                        "add one after the service",
-                    ));
-                }
-            }
-            None if !words.is_empty() => spec.args = words.to_vec(),
-            None => {}
-        }
+        set_command(spec, self.entrypoint.as_ref(), words)?;
         // The variables of `--env` come last, so they override the service's.
         let variables = [spec.env.clone(), self.process.env.clone()].concat();
         let no_files: &[&str] = &[];

@@ -253,6 +253,11 @@ fn a_one_off_task_on_another_node_passes_its_streams_and_leaves_nothing() {
         "3000000"
     );
     assert_eq!(project.shoal("service run web missing").code, 127);
+    assert_eq!(
+        project.shoal("service run --entrypoint 'echo only' web this").ok(),
+        "only this"
+    );
+    assert_eq!(project.shoal("service run --entrypoint echo web").ok(), "");
     assert_has(
         project
             .shell("script -qec 'shoal service run -it web tty' /dev/null")

@@ -1,4 +1,5 @@
-//! Checks whether the managers have what `shoal compose` needs. Older ones would ignore its labels and fields.
+//! Checks whether the managers have what `shoal compose` and `service run` need. Older ones would ignore their
+//! labels and fields.
 
 use shoal_api::types::Node;
 use shoal_client::Client;
@@ -8,7 +9,7 @@ use shoal_console::error::Error;
 const COMPOSE_VERSION: u32 = 13;
 
 /// Returns whether every manager has at least `COMPOSE_VERSION`.
-pub(super) async fn managers_are_current(client: &Client) -> Result<bool, Error> {
+pub(crate) async fn managers_are_current(client: &Client) -> Result<bool, Error> {
     let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
     let mut managers = nodes.iter().filter(|node| node.manager_status.is_some());
     Ok(managers.all(|node| node.description.engine.format_version >= COMPOSE_VERSION))
