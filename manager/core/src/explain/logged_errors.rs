@@ -142,8 +142,8 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
         LoggedError::Unreachable => for_unreachable_server(spec, &restart),
         LoggedError::WrongKeyType => FOR_WRONG_KEY_TYPE.to_owned(),
         LoggedError::PidFile => format!(
-            "if no other task uses the file that the log names, delete it with `shoal service run {name} rm PATH`; if \
-             the entry point runs no other command, delete it in the volume on the task's node"
+            "if no other task uses the file that the log names, delete it with `shoal service run --entrypoint rm \
+             {name} PATH`, or in the volume on the task's node"
         ),
         LoggedError::ConnectionLimit => format!(
             "restart the client that holds the connections, as with {restart}; then give the clients smaller pools, \
@@ -196,8 +196,8 @@ fn for_empty_lock_file(spec: &ServiceSpec) -> String {
         return "delete postmaster.pid in the data directory".to_owned();
     }
     format!(
-        "delete the empty file with `shoal service run {} find {} -name postmaster.pid -size 0 -exec rm {{}} +`, or in \
-         the data directory on its node",
+        "delete the empty file with `shoal service run --entrypoint find {} {} -name postmaster.pid -size 0 -exec rm \
+         {{}} +`, or in the data directory on its node",
         spec.name,
         targets.join(" ")
     )

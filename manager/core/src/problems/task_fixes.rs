@@ -277,8 +277,8 @@ pub(super) fn for_interrupted_run(job: &ServiceSpec, failed: &[&Task]) -> Option
     }
     let cause = "An earlier task was killed, and may have left a lock file or unfinished work.".to_owned();
     let fix = format!(
-        "If the logs show such a leftover, remove it: `shoal service run {} COMMAND` runs a command with the \
-         job's volumes.",
+        "If the logs show such a leftover, remove it: `shoal service run --entrypoint '' {} COMMAND` runs a command \
+         with the job's volumes.",
         job.name
     );
     Some((cause, fix))

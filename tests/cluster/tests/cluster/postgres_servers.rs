@@ -204,7 +204,7 @@ fn the_fix_for_an_empty_lock_file_works() {
     fs::write(lock_file, "").expect("failed to write the lock file");
     swarm.cli_ok("service scale --detach db=1");
 
-    let fix = "shoal service run db find /data -name postmaster.pid -size 0 -exec rm {} +";
+    let fix = "shoal service run --entrypoint find db /data -name postmaster.pid -size 0 -exec rm {} +";
     databases.wait_for_text("status", fix);
     swarm.cli_ok(fix.trim_start_matches("shoal "));
     assert_eq!(databases.query("db", "select n from numbers"), "1");

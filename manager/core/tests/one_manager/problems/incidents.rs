@@ -514,7 +514,7 @@ fn a_job_that_fails_after_a_kill_may_have_left_a_lock() {
             "{problem:?}"
         );
         assert_eq!(
-            problem.fix.contains("`shoal service run web COMMAND`"),
+            problem.fix.contains("`shoal service run --entrypoint '' web COMMAND`"),
             has_hint,
             "{problem:?}"
         );
