@@ -58,13 +58,11 @@ impl ImportArgs {
             }
         }
         conversion.warnings.extend(warnings);
-        if conversion.reads_directory {
-            for path in files.unnamed_dynamic_files() {
-                conversion.warnings.push(format!(
-                    "Traefik reads a whole directory, and {} may guard these hosts: add it with --traefik.",
-                    path.display()
-                ));
-            }
+        for path in files.unnamed_dynamic_files(&conversion) {
+            conversion.warnings.push(format!(
+                "Traefik's dynamic file {} may guard these hosts: add it with --traefik.",
+                path.display()
+            ));
         }
         for path in files.default_env_files()? {
             conversion.notes.push(format!(
@@ -93,6 +91,7 @@ fn print_conversion(conversion: &Conversion) -> Result<u8, Error> {
         warnings,
         routers,
         reads_directory: _,
+        provider_paths: _,
     } = conversion;
     let print_notes = || {
         for text in notes {

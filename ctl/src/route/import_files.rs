@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use shoal_compose::{map_to_list, texts};
 use shoal_console::error::Error;
 use shoal_console::input;
-use shoal_traefik::Setup;
+use shoal_traefik::{Conversion, Setup};
 
 use crate::failure::CommandError;
 use crate::limits::{SPEC_BYTES_MAX, TRAEFIK_DIRECTORY_DEPTH};
@@ -94,11 +94,11 @@ impl ImportFiles {
 
     pub(super) fn add_to(&self, setup: &mut Setup) -> Result<(), Error> {
         for index in self.indexes() {
-            let document = self.document(index)?.value;
+            let document = self.document(index)?;
             if index == 0 {
-                setup.add_converted_file(&document);
+                setup.add_converted_file(&document.value, document.base());
             } else {
-                setup.add_other_file(&document);
+                setup.add_other_file(&document.value, document.base());
             }
         }
         for (_, document) in &self.traefik {
@@ -214,16 +214,20 @@ impl ImportFiles {
         Ok(self.document(0)?.env_files)
     }
 
-    /// Returns the files with dynamic configuration that lie beside or below Traefik's named files, and were not named.
-    pub(super) fn unnamed_dynamic_files(&self) -> BTreeSet<PathBuf> {
+    /// Returns the files with dynamic configuration that Traefik may read, and that were not named.
+    pub(super) fn unnamed_dynamic_files(&self, conversion: &Conversion) -> BTreeSet<PathBuf> {
         let named: Vec<PathBuf> = self.traefik.iter().map(|(path, _)| path.clone()).collect();
         let mut unnamed = BTreeSet::new();
-        for path in named.iter().filter(|path| has_dynamic_configuration(path)) {
-            add_files(
-                path.parent().unwrap_or(Path::new("")),
-                TRAEFIK_DIRECTORY_DEPTH,
-                &mut unnamed,
-            );
+        for path in &conversion.provider_paths {
+            unnamed.insert(path.clone());
+            add_files(path, TRAEFIK_DIRECTORY_DEPTH, &mut unnamed);
+        }
+        // The mounts may be unknown, or have their sources on a server.
+        if conversion.reads_directory {
+            for path in named.iter().filter(|path| has_dynamic_configuration(path)) {
+                let path = std::path::absolute(path).unwrap_or_default();
+                add_files(path.parent().unwrap_or(&path), TRAEFIK_DIRECTORY_DEPTH, &mut unnamed);
+            }
         }
         // A file in TOML can only be named after its conversion to YAML.
         let is_named = |path: &Path| {
@@ -238,7 +242,7 @@ impl ImportFiles {
 
 /// Leaves out hidden directories, and does not follow links to others.
 fn add_files(directory: &Path, depth: usize, files: &mut BTreeSet<PathBuf>) {
-    for entry in fs::read_dir(directory.join(".")).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = directory.join(entry.file_name());
         let is_hidden = entry.file_name().to_string_lossy().starts_with('.');
         if !entry.file_type().is_ok_and(|kind| kind.is_dir()) {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use shoal_compose as compose;
-use shoal_compose::{Dialect, FILE_NAMES};
+use shoal_compose::{Base, Dialect, FILE_NAMES};
 use shoal_console::error::Error;
 
 use super::files::{Reader, Variables, base};
@@ -18,6 +18,7 @@ pub(crate) const ASSUMED_VALUE: &str = "unset-variable";
 /// read. The variables of the others are in its `environment`.
 pub(crate) struct Document {
     pub(crate) value: Value,
+    directory: PathBuf,
     /// The files from which the variables came.
     pub(crate) env_files: Vec<PathBuf>,
     /// The variables that have neither a value nor a default.
@@ -63,9 +64,15 @@ impl Document {
         }
         Ok(Self {
             value,
+            directory,
             env_files: flags.env_file,
             unset: reader.unset,
         })
+    }
+
+    /// Returns what its relative paths are resolved against.
+    pub(crate) fn base(&self) -> Base<'_> {
+        base(&self.directory)
     }
 }
 

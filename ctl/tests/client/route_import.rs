@@ -821,6 +821,55 @@ fn a_backend_is_not_mistaken_for_another_stacks_sign_in_service() {
 }
 
 #[test]
+fn each_dynamic_file_that_traefik_mounts_must_be_named() {
+    let stack = json!({"services": app("routers.site.rule=Host(`a.test`)")}).to_string();
+    let tls = "tls: {options: {default: {minVersion: VersionTLS13}}}";
+    for (provider, mount, is_read) in [
+        ("directory=/conf", "volumes: ['../shared:/conf/shared:ro']", true),
+        (
+            "directory=/conf/shared",
+            "volumes: [{type: bind, source: .., target: /conf}]",
+            true,
+        ),
+        ("directory=/conf", "volumes: ['shared:/conf']", true),
+        (
+            "directory=/conf",
+            "configs: [{source: tls, target: /conf/tls.yml}]",
+            true,
+        ),
+        ("filename=run/secrets/tls", "secrets: [tls]", true),
+        ("filename=/conf/tls.yml", "volumes: ['../shared:/conf']", true),
+        ("directory=/conf", "volumes: ['../shared:/config']", false),
+    ] {
+        let edge = format!(
+            "
+services:
+  proxy:
+    image: traefik
+    ports: ['80:80']
+    command: --entrypoints.web.address=:80 --providers.swarm --providers.file.{provider}
+    {mount}
+volumes: {{shared: {{driver_opts: {{o: bind, device: ../shared}}}}}}
+configs: {{tls: {{file: ../shared/tls.yml}}}}
+secrets: {{tls: {{file: ../shared/tls.yml}}}}"
+        );
+        let files = [
+            ("stack.yml", stack.as_str()),
+            ("edge/stack.yml", &edge),
+            ("edge/rules/main.yml", DYNAMIC),
+            ("shared/tls.yml", tls),
+        ];
+        let arguments = "stack.yml --traefik edge/stack.yml --traefik edge/rules/main.yml";
+        let outcome = run_with_files(&files, arguments);
+        let notes = &outcome.notes;
+        assert_eq!(notes.contains("shared/tls.yml may guard"), is_read, "{mount}: {notes}");
+        assert_eq!(outcome.code, if is_read { 2 } else { 0 }, "{mount}: {notes}");
+        let complete = run_with_files(&files, &format!("{arguments} --traefik shared/tls.yml"));
+        assert_eq!(complete.code, 0, "{mount}: {}", complete.notes);
+    }
+}
+
+#[test]
 fn a_mounted_directory_may_hide_a_static_file() {
     let mut services = app("routers.site.rule=Host(`a.test`)");
     services["traefik"] = json!({

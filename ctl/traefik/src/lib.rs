@@ -21,6 +21,7 @@ mod headers;
 mod labels;
 mod limits;
 mod middleware;
+mod mounts;
 mod obstacle;
 mod overlap;
 mod path_edges;

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use shoal_api::types::ServiceSpec;
-use shoal_compose::{STACK_LABEL, map_to_list, service_name, texts};
+use shoal_compose::{Base, STACK_LABEL, map_to_list, service_name, texts};
 
+use crate::mounts::LocalMount;
 use crate::ports::PublishedPort;
 use crate::provider::Providers;
 use crate::settings::{Settings, add};
@@ -38,11 +39,15 @@ pub(crate) struct Service {
     exposed: Vec<String>,
     /// The sources and the targets of its mounts, configs and secrets.
     mounted_paths: Vec<String>,
+    /// A running service has none, because its sources are on other machines.
+    pub(crate) local_mounts: Vec<LocalMount>,
 }
 
 impl Service {
-    /// Reads a service of a Compose file. `stack` is the file's `name`.
-    pub(crate) fn from_file(stack: Option<&str>, key: &str, service: &Value) -> Self {
+    /// Reads a service of a Compose file.
+    pub(crate) fn from_file(document: &Value, key: &str, base: Base<'_>) -> Self {
+        let stack = document["name"].as_str();
+        let service = &document["services"][key];
         let text = |key: &str| service[key].as_str().unwrap_or_default().to_owned();
         let networks = service["networks"].as_object().into_iter().flatten();
         let mut aliases: Vec<String> = networks.flat_map(|(_, network)| texts(&network["aliases"])).collect();
@@ -69,6 +74,7 @@ impl Service {
                 .chain(items(&service["secrets"]))
                 .flat_map(mounted_paths)
                 .collect(),
+            local_mounts: LocalMount::all(document, service, base),
         }
     }
 
@@ -119,6 +125,7 @@ impl Service {
             network_mode: network_mode.to_owned(),
             published: ports.filter_map(PublishedPort::from_spec).collect(),
             exposed: Vec::new(),
+            local_mounts: Vec::new(),
             unread_env_files: Vec::new(),
         }
     }

@@ -1,8 +1,10 @@
 //! Collects the inputs of one conversion, and carries it out.
 
-use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+
+use serde_json::{Map, Value, json};
 use shoal_api::types::ServiceSpec;
-use shoal_compose::texts;
+use shoal_compose::{Base, texts};
 use shoal_values::refusal::Refusal;
 
 use crate::config::{Config, FileKind};
@@ -10,7 +12,7 @@ use crate::entry_point::listening_port;
 use crate::obstacle::Obstacle;
 use crate::provider::Providers;
 use crate::service::Service;
-use crate::settings::section;
+use crate::settings::{list, section};
 use crate::{labels, overlap, path_edges, router, sign_in_path};
 
 /// A Traefik and the services behind it.
@@ -36,6 +38,8 @@ pub struct Conversion {
     pub routers: Vec<RouterOutcome>,
     /// Whether Traefik's file provider reads a whole directory.
     pub reads_directory: bool,
+    /// The local files and directories that are mounted where that provider reads.
+    pub provider_paths: Vec<PathBuf>,
 }
 
 /// What became of one router.
@@ -55,8 +59,8 @@ impl Setup {
     }
 
     /// Adds the Compose file whose services are converted.
-    pub fn add_converted_file(&mut self, document: &Value) {
-        for mut service in services_of(document) {
+    pub fn add_converted_file(&mut self, document: &Value, base: Base<'_>) {
+        for mut service in services_of(document, base) {
             service.is_own = true;
             self.config.services.push(service);
         }
@@ -64,8 +68,8 @@ impl Setup {
     }
 
     /// Adds a Compose file that runs Traefik, or other services behind it.
-    pub fn add_other_file(&mut self, document: &Value) {
-        self.config.services.extend(services_of(document));
+    pub fn add_other_file(&mut self, document: &Value, base: Base<'_>) {
+        self.config.services.extend(services_of(document, base));
     }
 
     /// Adds Traefik's static or dynamic configuration.
@@ -97,6 +101,7 @@ impl Setup {
         warnings.extend(self.warnings_on_overrides());
         warnings.extend(self.warnings_on_ports());
         warnings.extend(self.warnings_on_providers());
+        let provider_paths = self.provider_paths();
         let mut routers = router::routers(&self.config);
         sign_in_path::hand_over(&mut routers);
         router::set_min_tls(&mut routers);
@@ -129,7 +134,21 @@ impl Setup {
             warnings,
             routers,
             reads_directory: self.config.has_static_key("providers.file.directory"),
+            provider_paths,
         })
+    }
+
+    fn provider_paths(&self) -> Vec<PathBuf> {
+        let mut paths = Vec::new();
+        for key in ["providers.file.filename", "providers.file.directory"] {
+            for value in list(self.config.statics.get(key)) {
+                // The working directory of Traefik's image is the root.
+                let path = Path::new("/").join(value);
+                let mounts = self.config.traefik_services().flat_map(|service| &service.local_mounts);
+                paths.extend(mounts.filter_map(|mount| mount.source_of(&path)));
+            }
+        }
+        paths
     }
 
     /// Returns whether some entry point is known, and no static file of Traefik's is missing.
@@ -293,10 +312,7 @@ impl Setup {
     }
 }
 
-fn services_of(document: &Value) -> impl Iterator<Item = Service> {
-    document["services"]
-        .as_object()
-        .into_iter()
-        .flatten()
-        .map(|(key, service)| Service::from_file(document["name"].as_str(), key, service))
+fn services_of(document: &Value, base: Base<'_>) -> Vec<Service> {
+    let keys = document["services"].as_object().into_iter().flat_map(Map::keys);
+    keys.map(|key| Service::from_file(document, key, base)).collect()
 }
