@@ -101,8 +101,8 @@ impl ImportFiles {
                 setup.add_other_file(&document.value, document.base());
             }
         }
-        for (_, document) in &self.traefik {
-            setup.add_traefik_file(document);
+        for (path, document) in &self.traefik {
+            setup.add_traefik_file(path, document);
         }
         Ok(())
     }

@@ -463,7 +463,7 @@ providers: {swarm: {}}";
 
 #[test]
 fn default_tls_options_in_the_static_file_apply_wherever_traefik_uses_them() {
-    let statics = ENTRY_POINTS.to_owned()
+    let statics = ENTRY_POINTS.replace("dynamic.yml", "static.yml")
         + "\ntls: {options: {default: {clientAuth: {caFiles: [ca.pem]}}, open: {minVersion: VersionTLS12}}}";
     let open = "routers.a.rule=Host(`a.test`) && PathPrefix(`/a`)\nrouters.a.tls.options=open@file";
     for (other_host, routes) in [("b.test", json!("a.test/a:80")), ("a.test", Value::Null)] {
@@ -866,6 +866,31 @@ secrets: {{tls: {{file: ../shared/tls.yml}}}}"
         assert_eq!(outcome.code, if is_read { 2 } else { 0 }, "{mount}: {notes}");
         let complete = run_with_files(&files, &format!("{arguments} --traefik shared/tls.yml"));
         assert_eq!(complete.code, 0, "{mount}: {}", complete.notes);
+    }
+}
+
+#[test]
+fn a_stray_section_of_the_static_file_does_not_pass_for_the_dynamic_file() {
+    let services = app("routers.site.rule=Host(`a.test`)");
+    for (provider, code) in [
+        ("filename: /conf/dynamic.yml", 2),
+        ("directory: /conf", 2),
+        ("filename: /conf/static.yml", 0),
+        ("directory: /etc/traefik/", 0),
+    ] {
+        let statics = format!(
+            "
+entryPoints: {{web: {{address: ':80'}}}}
+providers: {{swarm: {{}}, file: {{{provider}}}}}
+tls: {{stores: {{default: {{}}}}}}"
+        );
+        let files = [
+            ("stack.yml", json!({"services": services}).to_string()),
+            ("proxy/static.yml", statics),
+        ];
+        let files = files.each_ref().map(|(name, content)| (*name, content.as_str()));
+        let outcome = run_with_files(&files, "stack.yml --traefik proxy/static.yml");
+        assert_eq!(outcome.code, code, "{provider}: {}", outcome.notes);
     }
 }
 

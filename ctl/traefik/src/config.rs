@@ -4,13 +4,14 @@
 //! file. The *dynamic* configuration has the named objects, and comes from the services' labels or from other files.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde_json::Value;
 
 use crate::obstacle::Obstacle;
 use crate::provider::Providers;
 use crate::service::Service;
-use crate::settings::{Settings, add, flatten, is_true, section};
+use crate::settings::{Settings, add, flatten, is_true, section, text};
 
 /// A router, middleware, service or other named object of Traefik's.
 #[derive(Clone, Debug, Default)]
@@ -79,7 +80,7 @@ pub(crate) struct Config {
 
 impl Config {
     /// Adds one of Traefik's own files. It has both configurations if it names itself as the file provider.
-    pub(crate) fn add_file(&mut self, document: &Value) -> Vec<FileKind> {
+    pub(crate) fn add_file(&mut self, path: &Path, document: &Value) -> Vec<FileKind> {
         let mut settings = Settings::new();
         flatten("", document, &mut settings);
         if !settings
@@ -99,11 +100,21 @@ impl Config {
                 add(&mut self.statics, key, &value);
             }
         }
-        if dynamic.is_empty() {
-            return vec![FileKind::Static];
+        let mut kinds = vec![FileKind::Static];
+        if !dynamic.is_empty() && self.provider_reads_static_file(path) {
+            kinds.push(FileKind::Dynamic);
         }
         self.define(dynamic, None);
-        vec![FileKind::Static, FileKind::Dynamic]
+        kinds
+    }
+
+    /// Otherwise, Traefik ignores the dynamic sections of its static file. In the container, that file is usually
+    /// `/etc/traefik/traefik.yml`.
+    fn provider_reads_static_file(&self, path: &Path) -> bool {
+        let file = Path::new(text(&self.statics, "providers.file.filename"));
+        let directory = Path::new(text(&self.statics, "providers.file.directory"));
+        let has_usual_name = file.file_stem().is_some_and(|stem| stem == "traefik");
+        file.file_name() == path.file_name() || has_usual_name || directory == Path::new("/etc/traefik")
     }
 
     pub(crate) fn traefik_services(&self) -> impl Iterator<Item = &Service> {

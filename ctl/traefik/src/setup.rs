@@ -73,8 +73,8 @@ impl Setup {
     }
 
     /// Adds Traefik's static or dynamic configuration.
-    pub fn add_traefik_file(&mut self, document: &Value) {
-        self.files.extend(self.config.add_file(document));
+    pub fn add_traefik_file(&mut self, path: &Path, document: &Value) {
+        self.files.extend(self.config.add_file(path, document));
     }
 
     /// Converts the routers. `entry_points` are those that the user has named, as `NAME=PORT`.
