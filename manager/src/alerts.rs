@@ -15,7 +15,7 @@ mod secrets;
 use std::path::Path;
 use std::sync::Arc;
 
-use shoal_manager_core::alerts::{Due, Message, Planner, SendError, Standing, find_channel};
+use shoal_manager_core::alerts::{Due, FailureScope, Message, Planner, SendError, Standing, find_channel};
 use shoal_manager_core::{Change, problems};
 use shoal_proto::model::{AlertRequest, ChannelKind, ControlRequest, Reachability};
 use shoal_spawn::boxed;
@@ -239,7 +239,16 @@ async fn send(message: &Message) -> Result<(), SendError> {
             _ => http::send(message).await,
         }
     };
-    let timed_out = |_| format!("{} did not respond within {ALERT_SEND_TIMEOUT:?}", spec.destination);
+    let timed_out = |_| SendError {
+        message: format!("{} did not respond within {ALERT_SEND_TIMEOUT:?}", spec.destination),
+        retry_after: None,
+        // A user's own program may hang on one message.
+        scope: if spec.kind == ChannelKind::Webhook {
+            FailureScope::Unclear
+        } else {
+            FailureScope::Channel
+        },
+    };
     timeout(ALERT_SEND_TIMEOUT, sending).await.map_err(timed_out)?
 }
 

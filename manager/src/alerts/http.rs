@@ -25,15 +25,27 @@ pub(super) async fn send(message: &Message) -> Result<(), SendError> {
     let spec = &message.channel.spec;
     let request = formats::request(message, now())?;
     let response = exchange(request, &spec.ca_pem).await;
-    let response = response.map_err(|error| format!("failed to reach {}: {error}", spec.destination))?;
+    let response = response.map_err(|error| SendError {
+        message: format!("failed to reach {}: {}", spec.destination, error.message),
+        ..error
+    })?;
     interpret(spec, &response)
 }
 
 /// Sends a request without following redirects. A body that cannot be read is returned as empty.
-pub(super) async fn exchange(request: Request<Full<Bytes>>, ca_pem: &str) -> Result<Response<Bytes>, String> {
+pub(super) async fn exchange(request: Request<Full<Bytes>>, ca_pem: &str) -> Result<Response<Bytes>, SendError> {
     let connector = http_connector(ca_pem).await.map_err(|error| chain(&error))?;
     let client = Client::builder(TokioExecutor::new()).build(connector);
-    let response = client.request(request).await.map_err(|error| chain(&error))?;
+    let response = client.request(request).await.map_err(|error| SendError {
+        message: chain(&error),
+        retry_after: None,
+        // A receiver that closes the connection may have failed on this request alone.
+        scope: if error.is_connect() {
+            FailureScope::Channel
+        } else {
+            FailureScope::Unclear
+        },
+    })?;
     let (head, body) = response.into_parts();
     let body = match timeout(
         ALERT_RESPONSE_TIMEOUT,

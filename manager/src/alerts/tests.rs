@@ -445,6 +445,17 @@ async fn only_2xx_is_success_and_an_error_has_no_secret() {
 }
 
 #[tokio::test]
+async fn a_closed_connection_may_concern_one_message_but_a_refused_one_concerns_all() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let message = message(&format!("http://{}/", listener.local_addr().unwrap()), "");
+    let close = async { drop(listener.accept().await.unwrap()) };
+    let (result, ()) = tokio::join!(send(&message), close);
+    assert_eq!(result.unwrap_err().scope, FailureScope::Unclear);
+    drop(listener);
+    assert_eq!(send(&message).await.unwrap_err().scope, FailureScope::Channel);
+}
+
+#[tokio::test]
 async fn a_server_without_tls_gets_mail_but_no_password() {
     let answer = |line: &str| match line.get(..4).unwrap_or(line) {
         "EHLO" => "250-a\r\n250 AUTH PLAIN LOGIN\r\n",

@@ -94,7 +94,7 @@ pub enum FailureScope {
     Channel,
     /// The receiver has refused this message, and may accept others.
     Message,
-    /// The receiver has answered with an error that may concern either this message or all.
+    /// The receiver has failed in a way that may concern either this message or all.
     Unclear,
     /// Only some of a mail's recipients were refused.
     Recipients {
