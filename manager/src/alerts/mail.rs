@@ -21,6 +21,8 @@ use crate::refusal::redact;
 
 /// The reply after which an SMTP server takes no further command.
 const CLOSING_CONNECTION: u16 = 421;
+/// The reply for a full mailbox. For a recipient, it counts as temporary (RFC 5321, 4.5.3.1.10).
+const STORAGE_EXCEEDED: u16 = 552;
 
 /// The settings in a mail URL. It has no `Debug`, which would print the password.
 pub(super) struct Account {
@@ -203,7 +205,8 @@ impl Account {
                 }
                 Err(error) => {
                     refusals.push(format!("{address} was refused: {}", self.describe(&error)));
-                    if error.is_transient() {
+                    let is_full = error.status().is_some_and(|code| u16::from(code) == STORAGE_EXCEEDED);
+                    if error.is_transient() || is_full {
                         deferred.push(address);
                     } else {
                         rejection = refusals.last().cloned();
