@@ -66,6 +66,9 @@ pub struct DeliveryRetry {
     /// The addresses for which the mail server has deferred some of `records`.
     pub recipients: Vec<String>,
     pub records: Vec<(ProblemId, Announced)>,
+    /// Why the mail server has refused a recipient permanently.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rejection: Option<String>,
 }
 
 impl DeliveryRetry {

@@ -335,12 +335,17 @@ impl ChannelState {
                 channel,
                 message,
                 settled: records,
-                retry: DeliveryRetry {
-                    paused_until: self.paused_until,
-                    ..self.deferred.to_store()
-                },
+                retry: self.retry_to_store(),
             },
             None => AlertRequest::Delivered { channel, records },
+        }
+    }
+
+    fn retry_to_store(&self) -> DeliveryRetry {
+        DeliveryRetry {
+            paused_until: self.paused_until,
+            rejection: self.rejection.clone(),
+            ..self.deferred.to_store()
         }
     }
 
@@ -474,11 +479,23 @@ impl ChannelState {
             return None;
         }
         self.resume(tables, channel, now);
-        if !self.is_ready(now, due) {
-            return None;
-        }
         if channel.failure.is_none() {
             self.forget_lasting_failures();
+            // A test has cleared the failure, and with it the stored retries.
+            if let Some(mail) = self.deferred.first() {
+                self.report = Some(AlertRequest::DeliveryFailed {
+                    channel: channel.id,
+                    message: mail.error.clone(),
+                    settled: Vec::new(),
+                    retry: self.retry_to_store(),
+                });
+                self.next_report = now;
+                self.repeat_report(now, due);
+                return None;
+            }
+        }
+        if !self.is_ready(now, due) {
+            return None;
         }
         if channel.spec.kind == ChannelKind::Heartbeat {
             // Restoring a swarm from a backup clears the URLs of its heartbeats, which then send nothing.
@@ -533,6 +550,9 @@ impl ChannelState {
         let retry = &failure.retry;
         if let Some(until) = retry.paused_until {
             self.next_send = self.next_send.max(until);
+        }
+        if self.rejection.is_none() {
+            self.rejection.clone_from(&retry.rejection);
         }
         if self.deferred.first().is_some() {
             return;

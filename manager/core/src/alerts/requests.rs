@@ -118,8 +118,9 @@ pub(crate) fn apply(
             channel,
             message,
             settled,
-            retry,
+            mut retry,
         } => {
+            retry.rejection = retry.rejection.as_deref().map(one_line);
             mark_announced(pending, channel, settled);
             pending.change(channel, |channel| {
                 let since = channel.failure.as_ref().map_or(now, |failure| failure.since);

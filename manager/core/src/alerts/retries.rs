@@ -151,6 +151,7 @@ impl DeferredMails {
             paused_until: None,
             recipients: recipients.into_iter().collect(),
             records: records.into_iter().collect(),
+            rejection: None,
         }
     }
 

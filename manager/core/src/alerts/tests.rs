@@ -896,7 +896,7 @@ fn a_new_leader_keeps_the_pause_that_the_receiver_asked_for() {
 }
 
 #[test]
-fn a_new_leader_repeats_the_deferred_mails() {
+fn a_new_leader_repeats_the_deferred_mails_even_after_a_test() {
     let mut swarm = Swarm::new();
     swarm.broken.push(("ops", defers_bob(None)));
     for name in ["web", "db"] {
@@ -904,6 +904,8 @@ fn a_new_leader_repeats_the_deferred_mails() {
         swarm.run(60);
     }
     swarm.broken.clear();
+    pass_test(&mut swarm);
+    swarm.run(1);
     swarm.planner = planner(2);
     assert_eq!(swarm.run(3600), ["ops +web +db"]);
     assert_eq!(swarm.attempts.last().unwrap().1.recipients, ["bob"]);
@@ -917,12 +919,17 @@ fn a_successful_test_ends_the_backoff() {
     swarm.start(&problem(Rule::CrashLoop, "web", None));
     assert_eq!(swarm.run(1000), [""; 0]);
     swarm.broken.clear();
+    pass_test(&mut swarm);
+    assert_eq!(swarm.run(2), ["ops +web"]);
+}
+
+/// Reports what a successful `shoal alert test ops` does.
+fn pass_test(swarm: &mut Swarm) {
     let tested = AlertRequest::Delivered {
         channel: find_channel(swarm.pending.tables(), "ops").unwrap().id,
         records: Vec::new(),
     };
     swarm.apply(tested).unwrap();
-    assert_eq!(swarm.run(2), ["ops +web"]);
 }
 
 #[test]
@@ -1042,6 +1049,7 @@ fn a_channel_fails_until_its_rejected_recipient_gets_a_mail() {
     let web = swarm.start(&problem(Rule::CrashLoop, "web", None));
     swarm.run(60);
     swarm.broken.clear();
+    swarm.planner = planner(2);
     assert_eq!(swarm.run(900), ["ops +web"]);
     assert_eq!(failure_of_ops(&swarm).unwrap().message, "eve: 550");
     swarm.end(web);
