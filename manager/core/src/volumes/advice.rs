@@ -326,6 +326,17 @@ pub(crate) fn for_damaged_files(
         .find(|record| record.backup.is_some() && stack_of(&record.service) == stack_of(service))?;
     let subject = record.subject();
     if let Some(since) = damaged_since {
+        // A backup may have been made between the damage and its first report.
+        if let Some(restore) = record.rejected.filter(|restore| since <= restore.until) {
+            let second_before = Timestamp(restore.after.0.saturating_sub(1_000_000_000));
+            return Some(format!(
+                "the backup of {} has been restored; if the log has reported damage since {}, that backup has it too, \
+                 and `shoal backup restore {subject} --at {}` restores the one before it",
+                utc(restore.after),
+                utc(restore.until),
+                utc(second_before)
+            ));
+        }
         return Some(format!(
             "if the log confirms that data is damaged or lost, `shoal backup restore {subject} --at {}` restores the \
              last backup before the failures, and sets the present files aside, with all that was written after it; if \

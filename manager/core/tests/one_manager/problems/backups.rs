@@ -127,6 +127,37 @@ fn a_backup_that_fails_long_after_its_disk_has_stalled_is_an_effect_of_that() {
     assert!(swarm.recorded().contains(&(Rule::DataCopyProblem, true)));
 }
 
+fn restore(swarm: &mut Swarm, backup_time: Timestamp) {
+    swarm.send(ControlRequest::RequestBackupAction {
+        reference: "shop_db".to_owned(),
+        request: BackupAction::Restore { at: None, node: None },
+    });
+    let downloaded = DataJobSuccess {
+        backup: Some(("0a1b2c3d".to_owned(), backup_time)),
+        ..DataJobSuccess::default()
+    };
+    for _download_then_publication in 0..4 {
+        swarm.wait(5);
+        report_jobs(swarm, Ok(downloaded.clone()));
+    }
+}
+
+#[test]
+fn a_restore_that_brings_the_damage_back_is_not_advised_again() {
+    let mut swarm = with_default_backups();
+    for _ in 0..2 {
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    }
+    let mut spec = swarm.host.plane.tables().service_named("shop_db").unwrap().spec.clone();
+    "logs-and-finds-damage".clone_into(&mut spec.task.container.image);
+    swarm.release(spec, false);
+    swarm.wait(200);
+    restore(&mut swarm, Timestamp(1_600_000_000_000_000_000));
+    swarm.wait(200);
+    let fix = &swarm.list(ActorKind::Host, None)[0].problem.fix;
+    assert!(fix.contains("restore shop_db.1 --at 2020-09-13T12:26:39Z`"), "{fix}");
+}
+
 #[test]
 fn errors_after_a_restore_name_it() {
     let mut swarm = with_default_backups();
@@ -134,18 +165,8 @@ fn errors_after_a_restore_name_it() {
     for _check_then_backups in 0..3 {
         end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
     }
-    swarm.send(ControlRequest::RequestBackupAction {
-        reference: "shop_db".to_owned(),
-        request: BackupAction::Restore { at: None, node: None },
-    });
-    let downloaded = DataJobSuccess {
-        backup: Some(("0a1b2c3d".to_owned(), swarm.host.now)),
-        ..DataJobSuccess::default()
-    };
-    for _download_then_publication in 0..4 {
-        swarm.wait(5);
-        report_jobs(&mut swarm, Ok(downloaded.clone()));
-    }
+    let now = swarm.host.now;
+    restore(&mut swarm, now);
     swarm.fail_routes(&[SITE]);
     expect(
         &mut swarm,
