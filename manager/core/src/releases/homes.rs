@@ -96,10 +96,11 @@ fn replaces(tables: &Tables, new: &ServiceSpec, old: &Service) -> bool {
     let already_started = tables.service_named(&new.name).filter(|service| !service.is_held);
     let shares_data = already_started.is_some_and(|service| {
         // An earlier release without `--prune` may have left it waiting for the old database, or the user may have
-        // stopped it.
+        // stopped it or scaled it to 0.
         let mut tasks = tables.service_tasks(service.id);
         let is_waiting = tasks.any(|task| is_live(task) && waits_for_other_server(task));
-        let is_resumed = service.spec.is_stopped() && !new.is_stopped();
+        let is_idle = |spec: &ServiceSpec| spec.is_stopped() || spec.mode.replicas() == Some(0);
+        let is_resumed = is_idle(&service.spec) && !is_idle(new);
         writes_old_data(&service.spec) && !is_waiting && !is_resumed
     });
     let takes_data = writes_old_data(new) && !shares_data;

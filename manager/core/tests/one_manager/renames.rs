@@ -100,7 +100,11 @@ fn pruning_frees_the_data_for_a_database_that_already_waits_for_it() {
     let db = databases().remove(0);
     let mut new = renamed(&db, "s_new");
     new.task.container.args = vec!["wait for data".to_owned()];
-    for earlier in [new.clone(), labelled(new.clone(), STOPPED, "true")] {
+    let staged = ServiceSpec {
+        mode: ServiceMode::Replicated { replicas: 0 },
+        ..new.clone()
+    };
+    for earlier in [new.clone(), labelled(new.clone(), STOPPED, "true"), staged] {
         let mut swarm = Swarm::new();
         release(&mut swarm, "s", atomic(), &[&db]);
         swarm.wait(31);
