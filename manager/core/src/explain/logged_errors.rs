@@ -3,7 +3,7 @@
 //! A description only says what the log reports. A visitor can often write to a log, so no remedy has a command that
 //! changes data when it is pasted as it is, except for the deletion of an empty lock file.
 
-use shoal_proto::model::{LoggedError, ServiceSpec, UpdateOrder};
+use shoal_proto::model::{LoggedError, ServiceMode, ServiceSpec, UpdateOrder};
 
 use super::remedies::{fresh_container, in_compose_file, more_processes};
 use crate::names::shell_word;
@@ -141,10 +141,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
         LoggedError::MissingFile => for_missing_file(spec),
         LoggedError::Unreachable => for_unreachable_server(spec, &restart),
         LoggedError::WrongKeyType => FOR_WRONG_KEY_TYPE.to_owned(),
-        LoggedError::PidFile => format!(
-            "if no other task uses the file that the log names, delete it with `shoal service run --entrypoint rm \
-             {name} PATH`, or in the volume on the task's node"
-        ),
+        LoggedError::PidFile => for_pid_file(spec),
         LoggedError::ConnectionLimit => format!(
             "restart the client that holds the connections, as with {restart}; then give the clients smaller pools, \
              or raise the database's limit"
@@ -187,13 +184,33 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
     }
 }
 
+/// `shoal service run` uses the volumes of the first replica, which need not be the one that fails.
+fn has_one_replica(spec: &ServiceSpec) -> bool {
+    match spec.mode {
+        ServiceMode::Replicated { replicas } => replicas == 1,
+        ServiceMode::ReplicatedJob { total_completions, .. } => total_completions == 1,
+        ServiceMode::Global | ServiceMode::GlobalJob => false,
+    }
+}
+
+fn for_pid_file(spec: &ServiceSpec) -> String {
+    let delete = "if no other task uses the file that the log names, delete it";
+    if !has_one_replica(spec) {
+        return format!("{delete} in the failing task's volume, on its node");
+    }
+    format!(
+        "{delete} with `shoal service run --entrypoint rm {} PATH`, or in the volume on the task's node",
+        spec.name
+    )
+}
+
 /// The command cannot delete the lock of a running server, which is not empty. It uses only what POSIX requires of
 /// `find`.
 fn for_empty_lock_file(spec: &ServiceSpec) -> String {
     let mounts = spec.task.container.mounts.iter().filter(|mount| !mount.read_only);
     let targets: Vec<String> = mounts.map(|mount| shell_word(&mount.target)).collect();
-    if targets.is_empty() {
-        return "delete postmaster.pid in the data directory".to_owned();
+    if targets.is_empty() || !has_one_replica(spec) {
+        return "delete postmaster.pid in the failing task's data directory, on its node".to_owned();
     }
     format!(
         "delete the empty file with `shoal service run --entrypoint find {} {} -name postmaster.pid -size 0 -exec rm \
@@ -265,5 +282,21 @@ fn for_read_only_files(spec: &ServiceSpec) -> &'static str {
          its node"
     } else {
         "look for disk errors with dmesg on its node, and mount that disk writable again"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_command_deletes_the_pid_file_of_another_replica() {
+        for (replicas, has_command) in [(1, true), (2, false)] {
+            let spec = ServiceSpec {
+                mode: ServiceMode::Replicated { replicas },
+                ..ServiceSpec::default()
+            };
+            assert_eq!(remedy(&spec, LoggedError::PidFile).contains("service run"), has_command);
+        }
     }
 }
