@@ -5,6 +5,7 @@ mod import;
 mod import_files;
 mod logs;
 mod pause;
+mod traefik_files;
 
 use std::collections::BTreeSet;
 

@@ -23,7 +23,7 @@ pub(crate) struct ImportArgs {
     /// Read the variables of the FILEs from this file instead of .env
     #[arg(long, value_name = "list", requires = "files")]
     env_file: Vec<PathBuf>,
-    /// Also read Traefik's static or dynamic YAML file, or the Compose file that runs it
+    /// Also read Traefik's static or dynamic YAML file, its directory of dynamic files, or the Compose file that runs it
     #[arg(long, value_name = "list")]
     traefik: Vec<PathBuf>,
     /// Take an entry point for port 80 or 443, as NAME=PORT; it has no middlewares unless a file gives it some
@@ -58,12 +58,6 @@ impl ImportArgs {
             }
         }
         conversion.warnings.extend(warnings);
-        for path in files.unnamed_dynamic_files(&conversion) {
-            conversion.warnings.push(format!(
-                "Traefik's dynamic file {} may guard these hosts: add it with --traefik.",
-                path.display()
-            ));
-        }
         for path in files.default_env_files()? {
             conversion.notes.push(format!(
                 "The variables of {} were used. `stack deploy` ignores that file: if you deploy with it, compare the \
@@ -78,7 +72,9 @@ impl ImportArgs {
         let mut setup = Setup::default();
         setup.add_running_services(running.iter().map(|service| &service.spec), self.stack.as_deref());
         files.add_to(&mut setup)?;
-        Ok(setup.convert(&self.entrypoint)?)
+        let mut conversion = setup.convert(&self.entrypoint)?;
+        conversion.warnings.extend(files.traefik.warnings(&conversion.sources));
+        Ok(conversion)
     }
 }
 
@@ -90,8 +86,7 @@ fn print_conversion(conversion: &Conversion) -> Result<u8, Error> {
         notes,
         warnings,
         routers,
-        reads_directory: _,
-        provider_paths: _,
+        sources: _,
     } = conversion;
     let print_notes = || {
         for text in notes {

@@ -1,21 +1,15 @@
 //! Reads the files of `shoal route import`, and finds the other ways in which the deployment may combine them.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 use shoal_compose::{map_to_list, texts};
 use shoal_console::error::Error;
-use shoal_console::input;
-use shoal_traefik::{Conversion, Setup};
+use shoal_traefik::Setup;
 
-use crate::failure::CommandError;
-use crate::limits::{SPEC_BYTES_MAX, TRAEFIK_DIRECTORY_DEPTH};
+use super::traefik_files::{TraefikFiles, parse};
 use crate::stack::document::{ASSUMED_VALUE, Deployment, Document, contains_file, is_same_file};
-
-/// How a line begins that opens a section of Traefik's dynamic configuration, in YAML or TOML.
-const DYNAMIC_SECTIONS: [&str; 6] = ["http:", "tcp:", "tls:", "[http", "[tcp", "[tls"];
 
 #[derive(Clone, Default)]
 pub(super) struct ImportFiles {
@@ -23,8 +17,9 @@ pub(super) struct ImportFiles {
     stacks: Vec<Vec<PathBuf>>,
     /// The files that replace the converted stack's `.env`.
     env_files: Vec<PathBuf>,
-    /// Traefik's own configuration.
-    traefik: Vec<(PathBuf, Value)>,
+    /// Whether `env_files` also reach the stacks in other directories.
+    shares_env_files: bool,
+    pub(super) traefik: TraefikFiles,
     /// An unset variable that gets a made-up value.
     assumed: Option<String>,
 }
@@ -37,7 +32,7 @@ pub(super) struct Alternative {
 }
 
 impl ImportFiles {
-    /// Each of the files in `traefik` is a Compose file or Traefik's own configuration.
+    /// Each path in `traefik` is a Compose file, a file of Traefik's, or the directory of its file provider.
     pub(super) fn new(own: &[PathBuf], env_files: &[PathBuf], traefik: &[PathBuf]) -> Result<Self, Error> {
         let mut files = Self {
             stacks: vec![own.to_vec()],
@@ -45,9 +40,13 @@ impl ImportFiles {
             ..Self::default()
         };
         for path in traefik {
+            if path.is_dir() {
+                files.traefik.add_directory(path)?;
+                continue;
+            }
             let document = parse(path)?;
             if !document["services"].is_object() && document["include"].is_null() {
-                files.traefik.push((path.clone(), document));
+                files.traefik.add_file(path, document);
             } else if let Some(index) = files.stack_of(path, &document)? {
                 files.stacks[index].push(path.clone());
             } else {
@@ -83,7 +82,7 @@ impl ImportFiles {
     fn env_files_of(&self, index: usize) -> &[PathBuf] {
         let directory = |index: usize| self.stacks[index].first().map(|file| file.with_file_name("."));
         match (directory(0), directory(index)) {
-            (Some(own), Some(other)) if is_same_file(&own, &other) => &self.env_files,
+            (Some(own), Some(other)) if self.shares_env_files || is_same_file(&own, &other) => &self.env_files,
             _ => &[],
         }
     }
@@ -101,9 +100,7 @@ impl ImportFiles {
                 setup.add_other_file(&document.value, document.base());
             }
         }
-        for (path, document) in &self.traefik {
-            setup.add_traefik_file(path, document);
-        }
+        self.traefik.add_to(setup);
         Ok(())
     }
 
@@ -117,6 +114,7 @@ impl ImportFiles {
         }
         alternatives.retain(|alternative| alternative.files.stacks != self.stacks);
         alternatives.extend(self.with_local_env_file()?);
+        alternatives.extend(self.with_shared_env_files());
         for name in unset {
             let warning = format!(
                 "the variable {name} is not set, and its value may change the result: set it as the deployment does."
@@ -166,6 +164,21 @@ impl ImportFiles {
         }))
     }
 
+    /// The user may deploy Traefik's own project with the same `--env-file`.
+    fn with_shared_env_files(&self) -> Option<Alternative> {
+        if self.env_files.is_empty() {
+            return None;
+        }
+        let warning = "--env-file does not apply to the files of --traefik in other directories, where it would change \
+                       the result: export the variables with which you deploy those.";
+        let mut files = self.clone();
+        files.shares_env_files = true;
+        Some(Alternative {
+            files,
+            warning: warning.to_owned(),
+        })
+    }
+
     /// Returns whether the made-up value is in a router's rule. No result would show which routes the real one
     /// overlaps.
     pub(super) fn has_assumed_rule(&self) -> bool {
@@ -213,69 +226,6 @@ impl ImportFiles {
         }
         Ok(self.document(0)?.env_files)
     }
-
-    /// Returns the files with dynamic configuration that Traefik may read, and that were not named.
-    pub(super) fn unnamed_dynamic_files(&self, conversion: &Conversion) -> BTreeSet<PathBuf> {
-        let named: Vec<PathBuf> = self.traefik.iter().map(|(path, _)| path.clone()).collect();
-        let mut unnamed = BTreeSet::new();
-        for path in &conversion.provider_paths {
-            unnamed.insert(path.clone());
-            add_files(path, TRAEFIK_DIRECTORY_DEPTH, &mut unnamed);
-        }
-        // The mounts may be unknown, or have their sources on a server.
-        if conversion.reads_directory {
-            for path in named.iter().filter(|path| has_dynamic_configuration(path)) {
-                let path = std::path::absolute(path).unwrap_or_default();
-                add_files(path.parent().unwrap_or(&path), TRAEFIK_DIRECTORY_DEPTH, &mut unnamed);
-            }
-        }
-        // A file in TOML can only be named after its conversion to YAML.
-        let is_named = |path: &Path| {
-            ["yml", "yaml"]
-                .iter()
-                .any(|extension| contains_file(&named, &path.with_extension(extension)))
-        };
-        unnamed.retain(|path| !is_named(path) && has_dynamic_configuration(path));
-        unnamed
-    }
-}
-
-/// Leaves out hidden directories, and does not follow links to others.
-fn add_files(directory: &Path, depth: usize, files: &mut BTreeSet<PathBuf>) {
-    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-        let path = directory.join(entry.file_name());
-        let is_hidden = entry.file_name().to_string_lossy().starts_with('.');
-        if !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            files.insert(path);
-        } else if depth > 0 && !is_hidden {
-            add_files(&path, depth - 1, files);
-        }
-    }
-}
-
-fn has_dynamic_configuration(path: &Path) -> bool {
-    let extension = path.extension().unwrap_or_default();
-    if !["yml", "yaml", "toml"].iter().any(|known| extension == *known) || !path.is_file() {
-        return false;
-    }
-    let text = input::read_text(path, SPEC_BYTES_MAX).unwrap_or_default();
-    let opens_section = |line: &str| DYNAMIC_SECTIONS.iter().any(|start| line.starts_with(start));
-    text.lines().any(opens_section)
-}
-
-fn parse(path: &Path) -> Result<Value, Error> {
-    if path.extension().is_some_and(|extension| extension == "toml") {
-        return Err(Error::usage(
-            format!("{} is in TOML", path.display()),
-            "convert it to YAML",
-        ));
-    }
-    let text = input::read_text(path, SPEC_BYTES_MAX)?;
-    let document = shoal_compose::parse(&text).map_err(|source| CommandError::Stack {
-        path: path.to_owned(),
-        source,
-    })?;
-    Ok(document)
 }
 
 fn may_be_one_stack(one: &Value, other: &Value) -> bool {

@@ -869,6 +869,104 @@ secrets: {{tls: {{file: ../shared/tls.yml}}}}"
     }
 }
 
+/// Imports a public site. `proxy` has the keys of Traefik's service in `edge/compose.yml`.
+fn import_with_proxy(proxy: &str, files: &[(&str, &str)], flags: &str) -> Outcome {
+    let stack = json!({"services": app("routers.site.rule=Host(`a.test`)")}).to_string();
+    let edge = format!("services: {{proxy: {{{proxy}}}}}\nconfigs: {{tls: {{external: true}}}}");
+    let own = [("stack.yml", stack.as_str()), ("edge/compose.yml", &edge)];
+    run_with_files(
+        &[&own, files].concat(),
+        &format!("stack.yml --traefik edge/compose.yml {flags}"),
+    )
+}
+
+const WITH_DIRECTORY: &str = "image: traefik, ports: ['80:80'], \
+    command: '--entrypoints.web.address=:80 --providers.swarm --providers.file.directory=/conf'";
+
+const WEB_ENTRY_POINT: &str = "entryPoints: {web: {address: ':80'}}\nproviders: {swarm: {}}";
+
+#[test]
+fn a_copy_must_stand_in_for_a_source_that_is_elsewhere() {
+    let files = [("copy/tls.yml", "tls: {}"), ("edge/tls.yml.tmpl", "tls: {}")];
+    for (mount, copy) in [
+        ("configs: [{source: tls, target: /conf/tls.yml}]", "copy/tls.yml"),
+        ("volumes: ['./tls.yml.tmpl:/conf/tls.yml']", "copy/tls.yml"),
+        ("volumes: ['./ignored/tls.yml:/conf/10.yml']", "copy/tls.yml"),
+        ("volumes: ['/only/on/the/server:/conf']", "copy"),
+        ("volumes: ['rules:/conf/conf.d']", "copy"),
+    ] {
+        let proxy = format!("{WITH_DIRECTORY}, {mount}");
+        let outcome = import_with_proxy(&proxy, &files, "--traefik dynamic.yml");
+        assert_eq!(outcome.code, 2, "{mount}: {}", outcome.notes);
+        let complete = import_with_proxy(&proxy, &files, &format!("--traefik {copy}"));
+        assert_eq!(complete.code, 0, "{mount}: {}", complete.notes);
+    }
+}
+
+#[test]
+fn a_mounted_directory_is_searched_as_traefik_does() {
+    let proxy = format!("{WITH_DIRECTORY}, volumes: ['./conf:/conf']");
+    for (name, content, code) in [
+        ("edge/conf/a.yaml", "tls: {}", 2),
+        ("edge/conf/.old/b.yml", "  'tls': {}", 2),
+        ("edge/conf/b.toml", "  [tls.options]", 2),
+        ("edge/conf/1/2/3/4/b.yml", "tls: {}", 2),
+        ("edge/conf/b.yml", "# Nothing yet", 0),
+        ("edge/unmounted.yml", "tls: {}", 0),
+    ] {
+        let files = [("edge/conf/a.yml", "# Nothing yet"), (name, content)];
+        let outcome = import_with_proxy(&proxy, &files, "--traefik edge/conf/a.yml");
+        assert_eq!(outcome.code, code, "{name}: {}", outcome.notes);
+    }
+}
+
+#[test]
+fn an_unnamed_override_or_static_file_is_reported() {
+    let overlay = "services: {proxy: {volumes: ['./tls.yml:/conf/tls.yml']}}";
+    let files = [
+        ("edge/compose.override.yml", overlay),
+        ("edge/tls.yml", "tls: {}"),
+        ("edge/conf/a.yml", ""),
+    ];
+    let proxy = format!("{WITH_DIRECTORY}, volumes: ['./conf:/conf']");
+    let outcome = import_with_proxy(&proxy, &files, "--traefik edge/conf");
+    assert!(
+        outcome.notes.contains("WARNING: Compose would merge"),
+        "{}",
+        outcome.notes
+    );
+
+    let files = [("edge/dev.yml", WEB_ENTRY_POINT), ("edge/prod.yml", WEB_ENTRY_POINT)];
+    for mount in [
+        "volumes: ['./prod.yml:/etc/traefik/traefik.yml']",
+        "volumes: ['.:/conf'], command: --configFile=/conf/prod.yml",
+    ] {
+        let proxy = format!("image: traefik, ports: ['80:80'], {mount}");
+        let outcome = import_with_proxy(&proxy, &files, "--traefik edge/dev.yml");
+        assert!(outcome.notes.contains("prod.yml may guard"), "{}", outcome.notes);
+        assert_eq!(import_with_proxy(&proxy, &files, "--traefik edge/prod.yml").code, 0);
+    }
+
+    let built = "build: ., ports: ['80:80'], command: '--entrypoints.web.address=:80 --providers.swarm'";
+    assert_eq!(import_with_proxy(built, &[], "").code, 2);
+    assert_eq!(import_with_proxy(built, &[], "--entrypoint web=80").code, 0);
+}
+
+#[test]
+fn a_private_port_is_seen_with_any_image_and_any_source_of_variables() {
+    let files = [("edge/traefik.yml", WEB_ENTRY_POINT), ("prod.env", "ADDRESS=10.0.0.5")];
+    for proxy in [
+        "build: ., ports: ['10.0.0.5:80:80']",
+        "image: edge, ports: ['10.0.0.5:8080:80'], volumes: ['./traefik.yml:/traefik.yml']",
+        "image: traefik, ports: ['${ADDRESS:-0.0.0.0}:80:80']",
+    ] {
+        let outcome = import_with_proxy(proxy, &files, "--traefik edge/traefik.yml --env-file prod.env");
+        assert_eq!(outcome.code, 2, "{proxy}: {}", outcome.notes);
+    }
+    let public = import_with_proxy("build: ., ports: ['80:80']", &files, "--traefik edge/traefik.yml");
+    assert_eq!(public.code, 0, "{}", public.notes);
+}
+
 #[test]
 fn a_stray_section_of_the_static_file_does_not_pass_for_the_dynamic_file() {
     let services = app("routers.site.rule=Host(`a.test`)");

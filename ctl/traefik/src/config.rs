@@ -88,7 +88,7 @@ impl Config {
             .any(|key| key.starts_with("entrypoints.") || key.starts_with("providers."))
         {
             // Any other YAML file must not pass for the dynamic one.
-            let is_dynamic = settings.is_empty() || settings.keys().any(|key| is_dynamic_key(key));
+            let is_dynamic = document.is_null() || settings.keys().any(|key| is_dynamic_key(key));
             self.define(settings, None);
             return Vec::from_iter(is_dynamic.then_some(FileKind::Dynamic));
         }
@@ -118,7 +118,9 @@ impl Config {
     }
 
     pub(crate) fn traefik_services(&self) -> impl Iterator<Item = &Service> {
-        self.services.iter().filter(|service| service.is_traefik())
+        let is_certain = self.services.iter().any(Service::is_traefik);
+        let is_traefik = move |service: &&Service| service.is_traefik() || (!is_certain && service.resembles_traefik());
+        self.services.iter().filter(is_traefik)
     }
 
     /// Returns whether a key of the static configuration contains this text.

@@ -37,5 +37,6 @@ mod setup;
 mod sign_in_path;
 mod tls;
 
+pub use mounts::Mount;
 pub use obstacle::Obstacle;
-pub use setup::{Conversion, RouterOutcome, Setup};
+pub use setup::{Conversion, RouterOutcome, Setup, Sources};

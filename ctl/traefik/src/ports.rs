@@ -59,6 +59,10 @@ impl PublishedPort {
         is_every_address(&self.address)
     }
 
+    pub(crate) fn includes_web_port(&self) -> bool {
+        range(&self.published).is_some_and(|ports| ports.contains(&80) || ports.contains(&443))
+    }
+
     /// Returns the host's port that leads to a port of the container, unless Docker chooses it.
     pub(crate) fn host_port(&self, container_port: u16) -> Option<u16> {
         let targets = range(&self.target)?;

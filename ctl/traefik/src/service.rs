@@ -1,17 +1,19 @@
 //! Reads what the conversion needs to know of a service, from a Compose file or from a running swarm.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use shoal_api::types::ServiceSpec;
 use shoal_compose::{Base, STACK_LABEL, map_to_list, service_name, texts};
 
-use crate::mounts::LocalMount;
+use crate::mounts::Mount;
 use crate::ports::PublishedPort;
 use crate::provider::Providers;
 use crate::settings::{Settings, add};
 
 const STATIC_DIRECTORIES: [&str; 2] = ["/etc/traefik", "/root/.config"];
+const STATIC_FILES: [&str; 3] = ["traefik.yml", "traefik.yaml", "traefik.toml"];
 
 /// A service behind Traefik, or Traefik itself.
 #[derive(Debug, Default)]
@@ -37,10 +39,8 @@ pub(crate) struct Service {
     network_mode: String,
     published: Vec<PublishedPort>,
     exposed: Vec<String>,
-    /// The sources and the targets of its mounts, configs and secrets.
-    mounted_paths: Vec<String>,
-    /// A running service has none, because its sources are on other machines.
-    pub(crate) local_mounts: Vec<LocalMount>,
+    mounts: Vec<Mount>,
+    is_built: bool,
 }
 
 impl Service {
@@ -69,12 +69,8 @@ impl Service {
                 .flat_map(texts)
                 .map(|entry| entry.trim_end_matches("/tcp").to_owned())
                 .collect(),
-            mounted_paths: items(&service["volumes"])
-                .chain(items(&service["configs"]))
-                .chain(items(&service["secrets"]))
-                .flat_map(mounted_paths)
-                .collect(),
-            local_mounts: LocalMount::all(document, service, base),
+            mounts: Mount::from_file(document, service, base),
+            is_built: !service["build"].is_null(),
         }
     }
 
@@ -94,18 +90,7 @@ impl Service {
             .iter()
             .any(|network| network.target == "host");
         let network_mode = if is_on_host_network { "host" } else { "" };
-        let mounts = container
-            .mounts
-            .into_iter()
-            .flat_map(|mount| [mount.source, mount.target]);
-        let configs = container
-            .configs
-            .into_iter()
-            .filter_map(|config| Some(config.file?.name));
-        let secrets = container
-            .secrets
-            .into_iter()
-            .filter_map(|secret| Some(secret.file?.name));
+        let mounts = Mount::from_spec(&container);
         Self {
             key: key.to_owned(),
             name: spec.name.clone(),
@@ -121,11 +106,11 @@ impl Service {
                 .iter()
                 .flat_map(|network| network.aliases.clone())
                 .collect(),
-            mounted_paths: mounts.chain(configs).chain(secrets).collect(),
+            mounts,
+            is_built: false,
             network_mode: network_mode.to_owned(),
             published: ports.filter_map(PublishedPort::from_spec).collect(),
             exposed: Vec::new(),
-            local_mounts: Vec::new(),
             unread_env_files: Vec::new(),
         }
     }
@@ -172,6 +157,15 @@ impl Service {
     /// Returns Traefik's static configuration from the service's arguments and variables. It is empty for a service
     /// that is not Traefik.
     pub(crate) fn statics(&self) -> Settings {
+        let settings = self.settings();
+        let is_traefik = settings
+            .keys()
+            .any(|key| key.starts_with("entrypoints.") || key.starts_with("providers."));
+        if is_traefik { settings } else { Settings::new() }
+    }
+
+    /// Reads its arguments and variables as Traefik would.
+    fn settings(&self) -> Settings {
         let mut settings = Settings::new();
         for (name, value) in self.environment.iter().map(|entry| split_entry(entry)) {
             if let Some(key) = name.strip_prefix("TRAEFIK_") {
@@ -186,10 +180,7 @@ impl Service {
             let (key, value) = argument.split_once(['=', ' ']).unwrap_or((argument, "true"));
             add(&mut settings, key.to_lowercase(), value.trim());
         }
-        let is_traefik = settings
-            .keys()
-            .any(|key| key.starts_with("entrypoints.") || key.starts_with("providers."));
-        if is_traefik { settings } else { Settings::new() }
+        settings
     }
 
     pub(crate) fn is_traefik(&self) -> bool {
@@ -198,17 +189,55 @@ impl Service {
         image_name == Some("traefik") || !self.statics().is_empty()
     }
 
-    /// Returns whether it mounts a file with one of the names under which Traefik looks for its static configuration.
-    pub(crate) fn mounts_static_file(&self) -> bool {
-        self.mounted_paths
-            .iter()
-            .any(|path| path.contains("/traefik.y") || path.contains("/traefik.toml"))
+    /// Returns whether it may be a Traefik with an image of its own and a static file.
+    pub(crate) fn resembles_traefik(&self) -> bool {
+        let has_web_port = self.published.iter().any(PublishedPort::includes_web_port);
+        let takes_visitors = has_web_port && !self.has_router();
+        self.key == "traefik" || takes_visitors || self.has_static_file() || self.mounts_static_directory()
     }
 
-    /// Returns whether it mounts a directory in which Traefik looks for its static configuration.
-    pub(crate) fn mounts_static_directory(&self) -> bool {
-        let mut paths = self.mounted_paths.iter().flat_map(|entry| entry.split(':'));
-        paths.any(|path| STATIC_DIRECTORIES.contains(&path.trim_end_matches('/')))
+    /// Returns whether it names a static file, or mounts a file with a name under which Traefik looks for one.
+    pub(crate) fn has_static_file(&self) -> bool {
+        let is_static = |mount: &Mount| STATIC_FILES.iter().any(|name| mount.target.ends_with(name));
+        self.settings().contains_key("configfile") || self.mounts.iter().any(is_static)
+    }
+
+    /// Returns whether its image or a mounted directory may have a static file that the Compose file does not show.
+    pub(crate) fn may_hide_static_file(&self) -> bool {
+        self.is_built || self.mounts_static_directory()
+    }
+
+    fn mounts_static_directory(&self) -> bool {
+        let is_static = |mount: &Mount| STATIC_DIRECTORIES.iter().any(|path| mount.target == Path::new(path));
+        self.mounts.iter().any(is_static)
+    }
+
+    /// Returns what it mounts at the paths where Traefik looks for its static file.
+    pub(crate) fn static_mounts(&self) -> Vec<Mount> {
+        let mut paths: Vec<PathBuf> = self
+            .settings()
+            .get("configfile")
+            .map(PathBuf::from)
+            .into_iter()
+            .collect();
+        for directory in STATIC_DIRECTORIES.into_iter().chain(["/"]) {
+            paths.extend(STATIC_FILES.map(|name| Path::new(directory).join(name)));
+        }
+        paths.iter().flat_map(|path| self.mounts_at(path)).collect()
+    }
+
+    /// Returns what it mounts at or below a path. The working directory of Traefik's image is the root.
+    pub(crate) fn mounts_at(&self, path: &Path) -> Vec<Mount> {
+        let path = Path::new("/").join(path);
+        let mut parts: Vec<Mount> = Vec::new();
+        let mut mounts: Vec<&Mount> = self.mounts.iter().collect();
+        // A mount hides what the mount of a parent directory has at its target.
+        mounts.sort_by_key(|mount| &mount.target);
+        for part in mounts.into_iter().filter_map(|mount| mount.part_at(&path)) {
+            parts.retain(|hidden| hidden.target != part.target);
+            parts.push(part);
+        }
+        parts
     }
 
     /// Returns whether `host_port` leads to `container_port` on every address of the host.
@@ -263,15 +292,6 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 /// Returns labels or variables as `KEY=VALUE`, whether the file writes them as a map or as a list.
 fn key_value_entries(value: &Value) -> Vec<String> {
     texts(&map_to_list(value.clone()))
-}
-
-/// Reads an entry of `volumes`, `configs` or `secrets`, in either syntax.
-fn mounted_paths(entry: &Value) -> Vec<String> {
-    if entry.is_object() {
-        [texts(&entry["source"]), texts(&entry["target"])].concat()
-    } else {
-        texts(entry)
-    }
 }
 
 fn split_entry(entry: &str) -> (&str, &str) {

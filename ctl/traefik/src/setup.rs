@@ -1,6 +1,6 @@
 //! Collects the inputs of one conversion, and carries it out.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::{Map, Value, json};
 use shoal_api::types::ServiceSpec;
@@ -9,6 +9,7 @@ use shoal_values::refusal::Refusal;
 
 use crate::config::{Config, FileKind};
 use crate::entry_point::listening_port;
+use crate::mounts::Mount;
 use crate::obstacle::Obstacle;
 use crate::provider::Providers;
 use crate::service::Service;
@@ -36,10 +37,16 @@ pub struct Conversion {
     pub warnings: Vec<String>,
     /// The stack's own routers. If there are none, the input was probably wrong.
     pub routers: Vec<RouterOutcome>,
-    /// Whether Traefik's file provider reads a whole directory.
-    pub reads_directory: bool,
-    /// The local files and directories that are mounted where that provider reads.
-    pub provider_paths: Vec<PathBuf>,
+    pub sources: Sources,
+}
+
+/// Where Traefik's own files come from. The caller must check that it has added them all.
+#[derive(Debug)]
+pub struct Sources {
+    /// What is mounted where Traefik looks for a single file: the static one, or that of its file provider.
+    pub files: Vec<Mount>,
+    /// What is mounted in the file provider's directory. It is `None` if Traefik reads no directory.
+    pub directory: Option<Vec<Mount>>,
 }
 
 /// What became of one router.
@@ -101,7 +108,7 @@ impl Setup {
         warnings.extend(self.warnings_on_overrides());
         warnings.extend(self.warnings_on_ports());
         warnings.extend(self.warnings_on_providers());
-        let provider_paths = self.provider_paths();
+        let sources = self.sources();
         let mut routers = router::routers(&self.config);
         sign_in_path::hand_over(&mut routers);
         router::set_min_tls(&mut routers);
@@ -133,28 +140,31 @@ impl Setup {
             notes,
             warnings,
             routers,
-            reads_directory: self.config.has_static_key("providers.file.directory"),
-            provider_paths,
+            sources,
         })
     }
 
-    fn provider_paths(&self) -> Vec<PathBuf> {
-        let mut paths = Vec::new();
-        for key in ["providers.file.filename", "providers.file.directory"] {
-            for value in list(self.config.statics.get(key)) {
-                // The working directory of Traefik's image is the root.
-                let path = Path::new("/").join(value);
-                let mounts = self.config.traefik_services().flat_map(|service| &service.local_mounts);
-                paths.extend(mounts.filter_map(|mount| mount.source_of(&path)));
+    fn sources(&self) -> Sources {
+        let mounts_at = |key: &str| {
+            let mut mounts = Vec::new();
+            for path in list(self.config.statics.get(key)) {
+                let services = self.config.traefik_services();
+                mounts.extend(services.flat_map(|service| service.mounts_at(Path::new(&path))));
             }
+            mounts
+        };
+        let mut files = mounts_at("providers.file.filename");
+        files.extend(self.config.traefik_services().flat_map(Service::static_mounts));
+        let reads_directory = self.config.has_static_key("providers.file.directory");
+        Sources {
+            files,
+            directory: reads_directory.then(|| mounts_at("providers.file.directory")),
         }
-        paths
     }
 
     /// Returns whether some entry point is known, and no static file of Traefik's is missing.
     fn has_whole_static_configuration(&self) -> bool {
-        let reads_file =
-            self.config.has_static_key("configfile") || self.config.traefik_services().any(Service::mounts_static_file);
+        let reads_file = self.config.traefik_services().any(Service::has_static_file);
         let lacks_file = reads_file && !self.files.contains(&FileKind::Static);
         self.config.has_static_key(".address") && !lacks_file
     }
@@ -171,7 +181,8 @@ impl Setup {
             notes.push("Traefik is assumed to publish ports 80 and 443 as they are, on every address.".to_owned());
         }
         if self.config.has_static_key("providers.file.directory") {
-            notes.push("Any file in Traefik's directory may guard these hosts: add each with --traefik.".to_owned());
+            notes
+                .push("Any file in Traefik's directory may guard these hosts: add them all with --traefik.".to_owned());
         }
         if self.config.has_static_key(".trustedips") {
             notes
@@ -227,10 +238,10 @@ impl Setup {
             return None;
         }
         let mut services = self.config.traefik_services();
-        let service = services.find(|service| service.mounts_static_directory())?;
+        let service = services.find(|service| service.may_hide_static_file())?;
         Some(format!(
-            "service {} mounts a directory in which a file traefik.yml would replace its arguments: add that file with \
-             --traefik, or if there is none, name the entry points with --entrypoint.",
+            "in the image or the mounts of service {}, a file traefik.yml would replace its arguments: add that file \
+             with --traefik, or if there is none, name the entry points with --entrypoint.",
             service.name
         ))
     }
@@ -284,7 +295,9 @@ impl Setup {
     fn warnings_on_providers(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.config.has_static_key("providers.file") && !self.files.contains(&FileKind::Dynamic) {
-            warnings.push("Traefik's dynamic file may guard these hosts: add it with --traefik.".to_owned());
+            warnings.push(
+                "Traefik's dynamic file may guard these hosts: add it, or its directory, with --traefik.".to_owned(),
+            );
         }
         if let Some(name) = Providers::of(&self.config.statics).unreadable() {
             warnings.push(format!(
