@@ -41,7 +41,8 @@ impl OAuthClient {
     pub(super) async fn fetch_token(&self, secret: &str, ca_pem: &str) -> Result<String, String> {
         let request = self.request(secret)?;
         let response = exchange(request, ca_pem).await;
-        let response = response.map_err(|error| format!("failed to reach the channel's token_url: {}", error.message))?;
+        let response =
+            response.map_err(|error| format!("failed to reach the channel's token_url: {}", error.message))?;
         let json: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         if let Some(token) = json["access_token"].as_str() {
             return Ok(token.to_owned());
