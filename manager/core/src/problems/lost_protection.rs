@@ -1,6 +1,6 @@
 //! Describes, as events, changes that are often mistakes and that no rule would notice afterwards: the removal of a
 //! probed site, the end of a service's backups or of a job's schedule, a release that takes a volume or a
-//! probed path away, and a rollback that takes a guard away.
+//! probed path away, an allow list for a public route, and a rollback that takes a guard away.
 //!
 //! Their commands print a warning at most, which a script hides. Each may be intended, so it gives one message
 //! and no open problem.
@@ -9,7 +9,7 @@ use shoal_proto::model::{
     Problem, RevisionOrigin, RevisionState, Route, Rule, Service, ServiceSpec, Severity, StackRevision, Timestamp,
     UpdateState,
 };
-use shoal_syntax::label::{ROUTE, SCHEDULE};
+use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, SCHEDULE};
 
 use super::check::{problem, sentence, service_subject};
 use super::lost_hosts::lost_hosts;
@@ -50,15 +50,63 @@ pub(super) fn of_removal(tables: &Tables, removed: &Service, now: Timestamp) -> 
     Some(warning(removed, now, &title, &cause, &fix))
 }
 
-/// Describes an update that has ended a service's backups or schedule. An update that is part of a release may yet be
-/// reverted, so it is left to [`of_revision`].
-pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp) -> Option<Problem> {
+/// Describes an update that has ended a service's backups or schedule, or changed the guards of its routes. An update
+/// that is part of a release may yet be reverted, so it is left to [`of_revision`].
+pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp) -> Vec<Problem> {
     let release = after.spec.stack().and_then(|stack| tables.active_revision(stack));
     if release.is_some_and(|release| tables.entry_named(release.id, &after.spec.name).is_some()) {
+        return Vec::new();
+    }
+    let lost = of_rolled_back_guards(tables, before, after, now)
+        .or_else(|| of_backups_or_schedule(tables, &before.spec, after, now));
+    let restricted = replaced_spec(before, after).and_then(|earlier| of_allow_list(earlier, after, now));
+    lost.into_iter().chain(restricted).collect()
+}
+
+/// Returns the spec that an update has replaced, once the update can no longer be rolled back automatically.
+fn replaced_spec<'a>(before: &'a Service, after: &'a Service) -> Option<&'a ServiceSpec> {
+    let has_ended = update_state(before) == Some(UpdateState::Updating)
+        && matches!(update_state(after), Some(UpdateState::Completed | UpdateState::Paused));
+    if has_ended {
+        let earlier = after.previous_spec.as_deref()?;
+        return (earlier.task != after.spec.task).then_some(earlier);
+    }
+    (before.spec.task == after.spec.task).then_some(&before.spec)
+}
+
+/// Describes the first allow list of a route that was public. No rule can tell whether it refuses the right visitors.
+fn of_allow_list(before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
+    let after = &service.spec;
+    if before.labels == after.labels {
         return None;
     }
-    of_rolled_back_guards(tables, before, after, now)
-        .or_else(|| of_backups_or_schedule(tables, &before.spec, after, now))
+    let earlier = effective_routes(before);
+    let was_public = |route: &Route| {
+        let mut routes = earlier.with_options();
+        routes.any(|(old, options)| old.host == route.host && old.path == route.path && options.allow.is_empty())
+    };
+    let mut restricted = Vec::new();
+    for (route, options) in effective_routes(after).with_options() {
+        if !options.allow.is_empty() && was_public(route) {
+            restricted.push(route.to_string());
+        }
+    }
+    if restricted.is_empty() {
+        return None;
+    }
+    let title = format!("Service {} has restricted {}", after.name, name_list(restricted));
+    let cause = format!(
+        "A change has added the label {ROUTE_ALLOW}. Visitors from addresses that it does not list now get status 403."
+    );
+    let deploy = match after.stack() {
+        Some(_) => format!(", and run `{}` in the project's directory", up_command(after)),
+        None => " with shoal service update".to_owned(),
+    };
+    let fix = format!(
+        "If you meant that, nothing is needed. Otherwise correct or remove the label{deploy}. To restrict only a path, \
+         give it a route, and name it in the label, as in {ROUTE_ALLOW}@/admin."
+    );
+    Some(warning(service, now, &title, &cause, &fix))
 }
 
 /// Describes the guards of routes that the automatic rollback of an update has removed again.
@@ -76,7 +124,8 @@ fn of_rolled_back_guards(tables: &Tables, before: &Service, after: &Service, now
     Some(warning(after, now, &title, &sentence(&clause), fix))
 }
 
-/// Describes each service from which a finished release has taken a volume, a probed path, its backups or its schedule.
+/// Describes each service from which a finished release has taken a volume, a probed path, its backups or its schedule,
+/// or whose routes it has restricted.
 pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timestamp) -> Vec<Problem> {
     if revision.state.is_active() || revision.state == RevisionState::Recorded {
         return Vec::new();
@@ -87,6 +136,7 @@ pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timest
             && let Some(before) = entry.before.as_deref()
         {
             warnings.extend(of_volumes(tables, revision, before, service, now));
+            warnings.extend(of_allow_list(before, service, now));
             warnings.extend(of_paths(tables, revision, before, service, now));
             warnings.extend(of_backups_or_schedule(tables, before, service, now));
         }

@@ -674,6 +674,45 @@ fn a_mistyped_path_is_announced_and_its_correction_is_not() {
 }
 
 #[test]
+fn only_the_first_allow_list_of_a_public_route_is_announced() {
+    let mut swarm = Swarm::new();
+    let web = with_routes(&[SITE], in_stack("shop", "web", service("web", 1)));
+    let admin = with_routes(
+        &["http://admin.example"],
+        in_stack("shop", "admin", service("admin", 1)),
+    );
+    for spec in [
+        web.clone(),
+        labelled("route.allow", "10.0.0.0/8", web.clone()),
+        labelled("route.allow", "10.1.0.0/16", web),
+        labelled("route.allow", "10.0.0.0/8", admin),
+    ] {
+        swarm.release(spec, false);
+        swarm.wait(30);
+    }
+    let mut events = swarm.records(true);
+    events.retain(|event| event.problem.severity == Severity::Warning);
+    let titles: Vec<&str> = events.iter().map(|event| event.problem.title.as_str()).collect();
+    assert_eq!(titles, ["Service shop_web has restricted http://a.example"]);
+}
+
+#[test]
+fn an_update_that_adds_an_allow_list_is_announced_once() {
+    for image in ["web", "newer"] {
+        let mut swarm = Swarm::new();
+        swarm.create(with_routes(&[SITE], service("web", 1)));
+        edit_web(&mut swarm, |spec| {
+            *spec = labelled("route.allow", "10.0.0.0/8", spec.clone());
+            image.clone_into(&mut spec.task.container.image);
+        });
+        swarm.wait(60);
+        let mut events = swarm.records(true);
+        events.retain(|event| event.problem.title.contains("has restricted"));
+        assert_eq!(events.len(), 1, "{image}: {:#?}", swarm.records(true));
+    }
+}
+
+#[test]
 fn a_run_that_still_retries_is_not_forced() {
     let mut swarm = Swarm::new();
     swarm.create(job("crash"));
