@@ -23,7 +23,7 @@ pub(crate) struct ImportArgs {
     /// Read the variables of the FILEs from this file instead of .env
     #[arg(long, value_name = "list", requires = "files")]
     env_file: Vec<PathBuf>,
-    /// Also read Traefik's static or dynamic YAML file, its directory of dynamic files, or the Compose file that runs it
+    /// Also read Traefik's static or dynamic YAML file, its dynamic directory, or the Compose file that runs it
     #[arg(long, value_name = "list")]
     traefik: Vec<PathBuf>,
     /// Take an entry point for port 80 or 443, as NAME=PORT; it has no middlewares unless a file gives it some

@@ -27,8 +27,8 @@ const FOR_API_KEY: &str =
     "get a valid key from that provider, put it in the service's secret or variable, and deploy it";
 const FOR_API_QUOTA: &str = "raise the quota at that provider, or call it less often";
 const FOR_API_FAILURE: &str = "repair the server that the log names, or look at its provider's status page";
-const FOR_REFUSED_VALUE: &str = "change the column or the constraint that the log names, as with a default or a wider \
-    type, or deploy the version that matches the database";
+const FOR_REFUSED_VALUE: &str = "correct the rows, the column or the constraint that the log names, or \
+    deploy the version that matches the database";
 const FOR_DEADLOCK: &str =
     "stop the job or session that changes the same rows; then make both lock them in the same order";
 const FOR_TRANSACTION_IDS: &str =
@@ -230,8 +230,8 @@ fn for_unreachable_server(spec: &ServiceSpec, restart: &str) -> String {
 
 fn for_missing_file(spec: &ServiceSpec) -> String {
     format!(
-        "if the path that the log names is in a mount, put the file back there; if it is in the image, {} brings it \
-         back",
+        "if the path that the log names is in a mount, put the file back there; if it was deleted in the \
+         container, {} brings it back; if the image lacks it, correct the image",
         fresh_container(spec)
     )
 }

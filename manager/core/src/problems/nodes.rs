@@ -137,6 +137,8 @@ fn explain_silence(tables: &Tables, node: &Node) -> (String, String) {
     }
     if node.status.departure == Some(Departure::Restart) {
         fix += " If the daemon does not start after a change of its settings, `shoald --validate` names the mistake.";
+    } else if node.status.departure == Some(Departure::Shutdown) {
+        fix += " If the daemon did not start at boot, also run `systemctl enable shoald`.";
     }
     let role = if node.manager.is_some() { "manager" } else { "worker" };
     (cause, format!("{fix} If it has left the swarm, {}", rejoin(role)))
