@@ -81,7 +81,7 @@ pub(super) fn interpret(spec: &AlertChannelSpec, response: &Response<Bytes>) -> 
         // A user's own program or its firewall may also answer one message with these.
         403 | 404 | 406 if spec.kind == ChannelKind::Webhook => FailureScope::Message,
         // So may a filter in front of any receiver, but they also occur while it is down.
-        403 | 406 | 451 | 500..=599 => FailureScope::Unclear,
+        403 | 406 | 408 | 415 | 424 | 451 | 500..=599 => FailureScope::Unclear,
         _ => FailureScope::Channel,
     };
     let json: Value = serde_json::from_slice(response.body()).unwrap_or_default();

@@ -23,6 +23,8 @@ use crate::refusal::redact;
 const CLOSING_CONNECTION: u16 = 421;
 /// The reply for a full mailbox. For a recipient, it counts as temporary (RFC 5321, 4.5.3.1.10).
 const STORAGE_EXCEEDED: u16 = 552;
+/// The enhanced status code for a full mailbox (RFC 3463), which some servers send with another reply.
+const MAILBOX_FULL: &str = " 5.2.2 ";
 
 /// The settings in a mail URL. It has no `Debug`, which would print the password.
 pub(super) struct Account {
@@ -205,8 +207,7 @@ impl Account {
                 }
                 Err(error) => {
                     refusals.push(format!("{address} was refused: {}", self.describe(&error)));
-                    let is_full = error.status().is_some_and(|code| u16::from(code) == STORAGE_EXCEEDED);
-                    if error.is_transient() || is_full {
+                    if error.is_transient() || is_mailbox_full(&error) {
                         deferred.push(address);
                     } else {
                         rejection = refusals.last().cloned();
@@ -260,6 +261,11 @@ impl Account {
     }
 }
 
+fn is_mailbox_full(error: &Error) -> bool {
+    let has_reply_code = error.status().is_some_and(|code| u16::from(code) == STORAGE_EXCEEDED);
+    has_reply_code || error.to_string().contains(MAILBOX_FULL)
+}
+
 /// Returns the name for EHLO. Servers refuse a loopback address or a name without a domain, so a short host name gets
 /// the sender's domain.
 pub(super) fn greeting_name(hostname: &str, sender_domain: &str) -> ClientId {
@@ -296,20 +302,20 @@ pub(super) async fn send(message: &Message) -> Result<(), SendError> {
     let message = message.clone();
     let (reply, result) = oneshot::channel();
     let submit = move || {
-        let mut result = match account.connect(&spec.ca_pem) {
-            Ok(mut server) => {
-                let submitted = account.submit(&mut server, &message);
-                // This sends QUIT and closes the connection.
-                server.abort();
-                submitted
-            }
-            Err(error) => Err(SendError::from(account.describe(&error))),
+        let mut connection = account.connect(&spec.ca_pem);
+        let mut result = match &mut connection {
+            Ok(server) => account.submit(server, &message),
+            Err(error) => Err(SendError::from(account.describe(error))),
         };
         if let Err(error) = &mut result {
             error.message = format!("failed to send mail through {}: {}", spec.destination, error.message);
         }
         // Fails only if the caller has stopped waiting.
         let _ = reply.send(result);
+        // This sends QUIT and closes the connection. A slow answer must not make a delivered mail time out.
+        if let Ok(server) = &mut connection {
+            server.abort();
+        }
     };
     // Use a separate thread instead of `spawn_blocking`. A stopping daemon waits for the runtime's blocking threads, so
     // a slow mail server would delay it.

@@ -504,12 +504,13 @@ async fn a_refused_recipient_is_named_and_blocks_no_other() {
     let answer = |line: &str| match line.get(..4).unwrap_or(line) {
         "RCPT" if line.contains("bob@") => "550 5.1.1 No such user\r\n",
         "RCPT" if line.contains("eve@") => "450 4.2.0 Greylisted\r\n",
-        "RCPT" if line.contains("max@") => "552 5.2.2 Mailbox full\r\n",
+        "RCPT" if line.contains("max@") => "552 Mailbox full\r\n",
+        "RCPT" if line.contains("sam@") => "550 5.2.2 Over quota\r\n",
         "EHLO" | "MAIL" | "RCPT" | ".\r\n" | "QUIT" => "250 a\r\n",
         "DATA" => "354 a\r\n",
         _ => "",
     };
-    let url = "smtp://HOST?from=a@a.example&to=bob@a.example,ann@a.example,eve@a.example,max@a.example";
+    let url = "smtp://HOST?from=a@a.example&to=bob@a.example,ann@a.example,eve@a.example,max@a.example,sam@a.example";
     let (result, received) = converse(url, "220 a\r\n", answer).await;
     assert!(
         received.contains("Subject: ") && !received.contains("EHLO ["),
@@ -518,7 +519,7 @@ async fn a_refused_recipient_is_named_and_blocks_no_other() {
     let error = result.unwrap_err();
     let expected = "bob@a.example was refused: permanent error (550): 5.1.1 No such user";
     assert!(error.message.contains(expected), "{error:?}");
-    let deferred = vec!["eve@a.example".to_owned(), "max@a.example".to_owned()];
+    let deferred = ["eve", "max", "sam"].map(|name| format!("{name}@a.example")).to_vec();
     let rejection = Some(expected.to_owned());
     assert_eq!(error.scope, FailureScope::Recipients { deferred, rejection });
 }
