@@ -15,6 +15,8 @@ use crate::stack::document::is_same_file;
 
 /// The sections of Traefik's dynamic configuration that can guard a site.
 const DYNAMIC_SECTIONS: [&str; 3] = ["http", "tcp", "tls"];
+/// The extensions of files from which a deployment produces one of Traefik's, as in `tls.yml.j2`.
+const TEMPLATE_EXTENSIONS: [&str; 5] = ["j2", "tmpl", "tpl", "template", "enc"];
 
 #[derive(Clone, Default)]
 pub(super) struct TraefikFiles {
@@ -29,11 +31,12 @@ impl TraefikFiles {
         }
     }
 
-    /// Adds a copy of the file provider's directory.
+    /// Adds a copy of the file provider's directory, which may also have the static file.
     pub(super) fn add_directory(&mut self, directory: &Path) -> Result<(), Error> {
         self.add_file(directory, Value::Null);
         for path in entries_below(directory, TRAEFIK_DIRECTORY_DEPTH) {
-            if is_yaml(&path) && has_dynamic_configuration(&path) {
+            let is_static = path.with_extension("") == directory.join("traefik");
+            if is_yaml(&path) && (is_static || has_dynamic_configuration(&path)) {
                 self.add_file(&path, parse(&path)?);
             }
         }
@@ -48,65 +51,78 @@ impl TraefikFiles {
 
     /// Returns a warning for each file or directory that Traefik may read, and that was not named.
     pub(super) fn warnings(&self, sources: &Sources) -> BTreeSet<String> {
-        let mut warnings = BTreeSet::new();
-        let mut files = Vec::new();
-        for mount in &sources.files {
-            // The conversion itself reports a missing file whose source is elsewhere.
-            if let Some(source) = mount.source.as_ref().filter(|source| source.is_file()) {
-                files.push((source.clone(), mount.target.clone()));
-            }
-        }
-        let mut directories: Vec<&Path> = self.paths().filter(|path| path.is_dir()).collect();
+        let mut files: Vec<Mount> = sources.files.clone();
+        let exists = |mount: &&Mount| mount.source.as_deref().is_some_and(Path::is_file);
+        files.extend(sources.possible_files.iter().filter(exists).cloned());
+        let mut directories: Vec<&Path> = self.directories().collect();
+        let mut remote_directories = Vec::new();
         for mount in sources.directory.iter().flatten() {
-            match &mount.source {
+            match mount.source.as_deref() {
                 Some(source) if source.is_dir() => directories.push(source),
-                Some(source) if source.is_file() => {
-                    let is_yaml_without_guards = is_yaml(source) && !has_dynamic_configuration(source);
-                    if is_configuration(&mount.target) && !is_yaml_without_guards {
-                        files.push((source.clone(), mount.target.clone()));
-                    }
-                }
-                Some(_) | None => warnings.extend(self.warning_on_unreadable(mount)),
+                Some(source) if is_yaml(source) && source.is_file() && !has_dynamic_configuration(source) => {}
+                _ if is_configuration(&mount.target) => files.push(mount.clone()),
+                Some(source) if source.is_file() => {}
+                _ if may_be_directory(&mount.target) => remote_directories.push(mount),
+                Some(_) | None => {}
             }
         }
-        let mut found = Vec::new();
         for directory in directories {
             let entries = entries_below(directory, TRAEFIK_DIRECTORY_DEPTH).into_iter();
-            found.extend(entries.filter(|path| path.is_dir() || has_dynamic_configuration(path)));
+            files.extend(entries.filter_map(as_dynamic_file));
         }
         if sources.directory.as_ref().is_some_and(Vec::is_empty) {
-            found.extend(self.neighbours());
+            files.extend(self.neighbours().into_iter().filter_map(as_dynamic_file));
         }
-        files.extend(found.into_iter().map(|path| (path.clone(), path)));
-        for (source, target) in files {
-            // A file in TOML or a template can only be named after its conversion to YAML.
-            let is_converted = !is_yaml(&source) && source.is_file() && self.has_namesake(&target);
-            if !is_converted && !self.contains(&source) {
-                let path = source.canonicalize().unwrap_or(source);
-                warnings.insert(format!(
-                    "{} may guard these hosts: add it with --traefik.",
-                    path.display()
-                ));
+        let mut warnings: BTreeSet<String> = files.iter().filter_map(|file| self.warning_on_file(file)).collect();
+        for mount in &remote_directories {
+            let is_only_candidate = remote_directories.len() == 1 && self.directories().next().is_some();
+            if !is_only_candidate && !self.has_copy_of_directory(mount) {
+                warnings.insert(warning_on_remote_source(mount, "a copy of that directory"));
             }
         }
         warnings
     }
 
-    /// `mount` is in the provider's directory, and its source is not on this machine. A copy must stand in for it.
-    fn warning_on_unreadable(&self, mount: &Mount) -> Option<String> {
-        let target = &mount.target;
-        let copy = if is_configuration(target) {
-            let has_copy = mount.source.iter().chain([target]).any(|path| self.has_namesake(path));
-            (!has_copy).then_some("a copy with that name")
+    fn warning_on_file(&self, file: &Mount) -> Option<String> {
+        let has_copy = file
+            .source
+            .iter()
+            .chain([&file.target])
+            .any(|path| self.has_namesake(path));
+        let Some(source) = file.source.as_ref().and_then(|source| source.canonicalize().ok()) else {
+            return (!has_copy).then(|| warning_on_remote_source(file, "a copy with that name"));
+        };
+        let is_usable = is_yaml(&source) || source.is_dir();
+        if self.contains(&source) || (!is_usable && has_copy) {
+            return None;
+        }
+        let addition = if is_usable {
+            "it".to_owned()
         } else {
-            let may_be_directory = target.extension().is_none_or(|extension| extension == "d");
-            let has_copy = self.paths().any(Path::is_dir);
-            (may_be_directory && !has_copy).then_some("a copy of that directory")
-        }?;
+            let stem = file.target.file_stem().unwrap_or_default();
+            format!("its content in YAML, as {}.yml,", stem.display())
+        };
         Some(format!(
-            "Traefik's {} may guard these hosts, and its source is not here: add {copy} with --traefik.",
-            target.display()
+            "{} may guard these hosts: add {addition} with --traefik.",
+            source.display()
         ))
+    }
+
+    /// Returns whether a named directory, or one of its subdirectories, has the name of the mount's source or target.
+    fn has_copy_of_directory(&self, mount: &Mount) -> bool {
+        let mut names = mount
+            .source
+            .iter()
+            .chain([&mount.target])
+            .filter_map(|path| path.file_name());
+        names.any(|name| {
+            self.directories()
+                .any(|named| named.ends_with(name) || named.join(name).is_dir())
+        })
+    }
+
+    fn directories(&self) -> impl Iterator<Item = &Path> {
+        self.paths().filter(|path| path.is_dir())
     }
 
     /// Returns the dynamic files beside or below the named ones, as a guess at a directory whose mounts are unknown.
@@ -132,6 +148,38 @@ impl TraefikFiles {
         self.paths()
             .any(|named| named.is_file() && named.file_stem() == path.file_stem())
     }
+}
+
+fn warning_on_remote_source(mount: &Mount, copy: &str) -> String {
+    format!(
+        "Traefik's {} may guard these hosts, and its source is not here: add {copy} with --traefik.",
+        mount.target.display()
+    )
+}
+
+/// Returns `None` unless an entry of [`entries_below`] may have or produce dynamic configuration.
+fn as_dynamic_file(path: PathBuf) -> Option<Mount> {
+    let extension = path.extension().unwrap_or_default();
+    let is_template = TEMPLATE_EXTENSIONS.iter().any(|known| extension == *known);
+    let target = if is_template {
+        path.with_extension("")
+    } else {
+        path.clone()
+    };
+    let is_unreadable = is_configuration(&target) && (is_template || !path.exists());
+    let counts = is_unreadable || path.is_dir() || has_dynamic_configuration(&path);
+    counts.then_some(Mount {
+        source: Some(path),
+        target,
+    })
+}
+
+/// Guesses from the name alone.
+fn may_be_directory(path: &Path) -> bool {
+    let is_hidden = path
+        .file_name()
+        .is_some_and(|name| name.to_string_lossy().starts_with('.'));
+    !is_hidden && path.extension().is_none_or(|extension| extension == "d")
 }
 
 /// Returns the files, and the directories that lie too deep to be searched. It follows no links to directories.

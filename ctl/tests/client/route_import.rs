@@ -455,7 +455,7 @@ providers: {swarm: {}}";
         statics,
         "--traefik static.yml --entrypoint a=443 --entrypoint b=443",
     );
-    assert_eq!(outcome.code, 0);
+    assert_eq!(outcome.code, 2);
     for note in ["Converted 2 of 2", "routes answer on every address"] {
         assert!(outcome.notes.contains(note), "{note}: {}", outcome.notes);
     }
@@ -904,6 +904,40 @@ fn a_copy_must_stand_in_for_a_source_that_is_elsewhere() {
 }
 
 #[test]
+fn only_a_copy_with_the_right_name_stands_in_for_one_of_several_sources() {
+    let files = [
+        ("copy/traefik.yml", WEB_ENTRY_POINT),
+        ("copy/a/prod.yml", "tls: {}"),
+        ("copy/b/other.yml", "tls: {}"),
+    ];
+    let with_file = WITH_DIRECTORY.replace("directory=/conf", "filename=/conf.yml");
+    let without_arguments = "image: traefik, ports: ['80:80']";
+    for (proxy, mounts, wrong) in [
+        (
+            WITH_DIRECTORY,
+            "'/remote/a:/conf/a', '/remote/b:/conf/b'",
+            "--traefik copy/a",
+        ),
+        (&with_file, "'/remote/prod.yml:/conf.yml'", "--traefik dynamic.yml"),
+        (
+            without_arguments,
+            "'/remote/1.yml:/etc/traefik/traefik.yml'",
+            "--entrypoint web=80",
+        ),
+    ] {
+        let proxy = format!("{proxy}, volumes: [{mounts}]");
+        let outcome = import_with_proxy(&proxy, &files, wrong);
+        assert!(
+            outcome.notes.contains("its source is not here"),
+            "{mounts}: {}",
+            outcome.notes
+        );
+        let complete = import_with_proxy(&proxy, &files, "--traefik copy");
+        assert_eq!(complete.code, 0, "{mounts}: {}", complete.notes);
+    }
+}
+
+#[test]
 fn a_mounted_directory_is_searched_as_traefik_does() {
     let proxy = format!("{WITH_DIRECTORY}, volumes: ['./conf:/conf']");
     for (name, content, code) in [
@@ -911,6 +945,8 @@ fn a_mounted_directory_is_searched_as_traefik_does() {
         ("edge/conf/.old/b.yml", "  'tls': {}", 2),
         ("edge/conf/b.toml", "  [tls.options]", 2),
         ("edge/conf/1/2/3/4/b.yml", "tls: {}", 2),
+        ("edge/conf/b.yml.j2", "{{ options }}", 2),
+        ("edge/conf/a.yml.j2", "{{ options }}", 0),
         ("edge/conf/b.yml", "# Nothing yet", 0),
         ("edge/unmounted.yml", "tls: {}", 0),
     ] {

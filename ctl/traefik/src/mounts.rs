@@ -9,7 +9,7 @@ use shoal_compose::Base;
 const SECRETS_DIRECTORY: &str = "/run/secrets";
 
 /// A bind mount, volume, config or secret, or a part of one.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Mount {
     /// The path that a Compose file gives, which may exist only on a server. A running service has none.
     pub source: Option<PathBuf>,
@@ -66,10 +66,7 @@ impl Mount {
                 source: self.source.as_ref().map(|source| source.iter().chain(rest).collect()),
                 target: path.to_owned(),
             }),
-            Err(_) if self.target.starts_with(path) => Some(Self {
-                source: self.source.clone(),
-                target: self.target.clone(),
-            }),
+            Err(_) if self.target.starts_with(path) => Some(self.clone()),
             Err(_) => None,
         }
     }

@@ -212,17 +212,17 @@ impl Service {
         self.mounts.iter().any(is_static)
     }
 
-    /// Returns what it mounts at the paths where Traefik looks for its static file.
-    pub(crate) fn static_mounts(&self) -> Vec<Mount> {
-        let mut paths: Vec<PathBuf> = self
-            .settings()
-            .get("configfile")
-            .map(PathBuf::from)
-            .into_iter()
-            .collect();
-        for directory in STATIC_DIRECTORIES.into_iter().chain(["/"]) {
-            paths.extend(STATIC_FILES.map(|name| Path::new(directory).join(name)));
-        }
+    /// Returns the static files that it mounts, or names in a mounted directory.
+    pub(crate) fn static_files(&self) -> Vec<Mount> {
+        let mut paths = default_static_paths();
+        paths.retain(|path| self.mounts.iter().any(|mount| mount.target == *path));
+        paths.extend(self.settings().get("configfile").map(PathBuf::from));
+        paths.iter().flat_map(|path| self.mounts_at(path)).collect()
+    }
+
+    /// Returns the places in its mounts where Traefik looks for a static file.
+    pub(crate) fn possible_static_files(&self) -> Vec<Mount> {
+        let paths = default_static_paths();
         paths.iter().flat_map(|path| self.mounts_at(path)).collect()
     }
 
@@ -282,6 +282,14 @@ impl Service {
         let host = host.strip_prefix("tasks.").unwrap_or(host);
         self.key == host || self.name == host || self.aliases.iter().any(|alias| alias == host)
     }
+}
+
+fn default_static_paths() -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    for directory in STATIC_DIRECTORIES.into_iter().chain(["/"]) {
+        paths.extend(STATIC_FILES.map(|name| Path::new(directory).join(name)));
+    }
+    paths
 }
 
 /// Returns the items of a list in a Compose file. A missing list has none.

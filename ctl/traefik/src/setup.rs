@@ -43,8 +43,10 @@ pub struct Conversion {
 /// Where Traefik's own files come from. The caller must check that it has added them all.
 #[derive(Debug)]
 pub struct Sources {
-    /// What is mounted where Traefik looks for a single file: the static one, or that of its file provider.
+    /// The mounted files that Traefik reads: the static one, and that of its file provider.
     pub files: Vec<Mount>,
+    /// The places in mounted directories that may have a static file.
+    pub possible_files: Vec<Mount>,
     /// What is mounted in the file provider's directory. It is `None` if Traefik reads no directory.
     pub directory: Option<Vec<Mount>>,
 }
@@ -102,7 +104,7 @@ impl Setup {
             self.add_entry_point(entry)?;
         }
         notes.extend(self.notes_on_traefik());
-        notes.extend(self.notes_on_bound_ports());
+        warnings.extend(self.warnings_on_bound_ports());
         warnings.extend(self.warnings_on_static_directory());
         warnings.extend(self.warnings_on_env_files());
         warnings.extend(self.warnings_on_overrides());
@@ -154,10 +156,15 @@ impl Setup {
             mounts
         };
         let mut files = mounts_at("providers.file.filename");
-        files.extend(self.config.traefik_services().flat_map(Service::static_mounts));
+        files.extend(self.config.traefik_services().flat_map(Service::static_files));
         let reads_directory = self.config.has_static_key("providers.file.directory");
         Sources {
             files,
+            possible_files: self
+                .config
+                .traefik_services()
+                .flat_map(Service::possible_static_files)
+                .collect(),
             directory: reads_directory.then(|| mounts_at("providers.file.directory")),
         }
     }
@@ -191,21 +198,21 @@ impl Setup {
         notes
     }
 
-    /// The user has declared these entry points public, so the routes are what they asked for.
-    fn notes_on_bound_ports(&self) -> Vec<String> {
-        let mut notes = Vec::new();
+    /// The user has asked for the routes of these entry points, which are more open than Traefik was.
+    fn warnings_on_bound_ports(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
         for name in self.config.declared_ports.keys() {
             if let Some(address) = self.config.statics.get(&format!("entrypoints.{name}.address"))
                 && let Some(port) = listening_port(address)
                 && self.config.traefik_services().any(|service| service.binds(port))
             {
-                notes.push(format!(
-                    "WARNING: entry point {name} is published on one address, but routes answer on every address: \
-                     restrict them with shoal.route.allow."
+                warnings.push(format!(
+                    "entry point {name} is published on one address, but routes answer on every address: restrict \
+                     them with shoal.route.allow."
                 ));
             }
         }
-        notes
+        warnings
     }
 
     fn are_ports_unknown(&self) -> bool {
