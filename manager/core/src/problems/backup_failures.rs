@@ -2,13 +2,16 @@
 //!
 //! The class decides which failures share a message, and whether the message may quote the error.
 
-use shoal_proto::model::{Activity, BackupRecord};
+use std::collections::BTreeSet;
+
+use shoal_proto::model::{Activity, BackupRecord, Service};
 use shoal_syntax::label::SNAPSHOT_MAX_FREEZE;
 
 use super::task_fixes::is_safe_to_paste;
 use crate::backups::risk::retention_error;
 use crate::explain::remedies::in_compose_file;
 use crate::limits::FREEZE_DEFAULT;
+use crate::store::Tables;
 use crate::volumes::backed_up::BackedUpSlot;
 
 const COMMAND_EXIT: &str = "the command before the snapshot exited with code ";
@@ -17,6 +20,8 @@ const LOCKED: &str = "repository is already locked";
 const FREEZE_LIMIT: &str = "the freeze reached its limit";
 /// The verdict of `restic check`.
 const DAMAGE: &str = "repository contains errors";
+/// Keeps a command within the length of a fix. The other services get their own messages afterwards.
+const REPOSITORIES_NAMED_MAX: usize = 12;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum BackupFailure {
@@ -164,17 +169,12 @@ fn restic_command(
     arguments: &str,
 ) -> Option<String> {
     let (location, _) = record.repository.as_ref()?;
-    if !is_safe_to_paste(location) || location.contains(' ') {
+    if !is_one_word(location) {
         return None;
     }
     let mut command = format!("restic -r {location} {arguments}");
     if uses_default && let Some(service) = slot.service {
-        let owner = format!("{}/{}", service.spec.stack().unwrap_or_default(), service.spec.name);
-        if !is_safe_to_paste(&owner) || owner.contains(' ') {
-            return None;
-        }
-        let derive = format!("printf %s {owner} | openssl dgst -sha256 -hmac \"$RESTIC_PASSWORD\" -r | cut -c-64");
-        command = format!("RESTIC_PASSWORD=$({derive}) {command}");
+        command = format!("{} {command}", derived_password(&password_owner(service)?));
     }
     let file = if uses_default {
         "your recovery file"
@@ -182,4 +182,47 @@ fn restic_command(
         "a file with the backup secret's variables"
     };
     Some(format!("`(set -a; . ./FILE && {command})`, where FILE is {file}"))
+}
+
+/// Continues the advice for the swarm's missing repository, under whose message those of the default backups are listed.
+pub(super) fn for_missing_service_repositories(tables: &Tables) -> Option<String> {
+    let mut parent = None;
+    let mut owners = BTreeSet::new();
+    for record in tables.backup_records() {
+        if BackupFailure::of(record, Activity::Backup) != Some(BackupFailure::MissingRepository) {
+            continue;
+        }
+        let slot = BackedUpSlot::new(tables, record);
+        if slot.has_default_backups()
+            && let Some(owner) = slot.service.and_then(|service| password_owner(service))
+            && let Some((location, _)) = &record.repository
+            && let Some(directory) = location.strip_suffix(&record.service)
+            && *parent.get_or_insert(directory) == directory
+        {
+            owners.insert(owner);
+        }
+    }
+    let parent = parent.filter(|parent| is_one_word(parent))?;
+    let owners: Vec<String> = owners.into_iter().take(REPOSITORIES_NAMED_MAX).collect();
+    Some(format!(
+        "The repositories of services are missing too. If they are lost as well, create them with `(set -a; . ./FILE \
+         && for service in {}; do {} restic -r {parent}${{service#*/}} init; done)`, and run `shoal backup create --all`.",
+        owners.join(" "),
+        derived_password("$service")
+    ))
+}
+
+/// Returns the text from which the password of a service's default backups is derived.
+fn password_owner(service: &Service) -> Option<String> {
+    let owner = format!("{}/{}", service.spec.stack().unwrap_or_default(), service.spec.name);
+    is_one_word(&owner).then_some(owner)
+}
+
+/// Returns the assignment that gives one command that password.
+fn derived_password(owner: &str) -> String {
+    format!("RESTIC_PASSWORD=$(printf %s {owner} | openssl dgst -sha256 -hmac \"$RESTIC_PASSWORD\" -r | cut -c-64)")
+}
+
+fn is_one_word(text: &str) -> bool {
+    is_safe_to_paste(text) && !text.contains(' ')
 }

@@ -11,7 +11,8 @@ use shoal_proto::model::{
 };
 
 use super::backup_failures::{
-    BackupFailure, describe_command_exit, describe_freeze_limit, freeze_advice, is_damaged, repository_advice,
+    BackupFailure, describe_command_exit, describe_freeze_limit, for_missing_service_repositories, freeze_advice,
+    is_damaged, repository_advice,
 };
 use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, subject};
 use super::error_remedies::{remedy_in, with_remedy};
@@ -362,6 +363,10 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
         backup_advice(record, &cause, has_succeeded)
     };
     let finding = check.add(Rule::DataCopyProblem, &title, &cause, &fix);
+    let lacks_swarm_repository = service.is_empty() && failure == Some(BackupFailure::MissingRepository);
+    if lacks_swarm_repository && let Some(advice) = for_missing_service_repositories(tables) {
+        finding.add_texts("", &advice);
+    }
     if fault == Some(BackupFault::Failed) && failure == Some(BackupFailure::Storage) && !may_name_other_services {
         name_repository(finding, record);
         name_secret(tables, finding, record);
