@@ -12,6 +12,7 @@ use crate::cron::format_duration;
 use crate::limits::{MESSAGE_TITLE_BYTES, PROBLEM_TEXT_BYTES, SWARM_NAME_BYTES};
 use crate::names::{name_list, truncate_middle, utc};
 use crate::store::Tables;
+use crate::volumes::advice::fix_after_repair;
 
 /// Why a message is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,11 +63,17 @@ impl Item {
     /// Reduces each of the problem's texts to one line, and shortens its title to fit a message.
     #[must_use]
     pub fn new(problem: &Problem, end: Option<ProblemEnd>, affected: Vec<String>) -> Self {
+        let is_resolved = end.is_some() && !problem.rule.is_event();
+        let fix = if is_resolved {
+            fix_after_repair(&problem.fix)
+        } else {
+            &problem.fix
+        };
         let problem = Problem {
             title: shorten(one_line(&problem.title), MESSAGE_TITLE_BYTES),
             cause: one_line(&problem.cause),
             // A cut in the middle could join the halves of two commands.
-            fix: shorten(without_controls(&problem.fix), PROBLEM_TEXT_BYTES),
+            fix: shorten(without_controls(fix), PROBLEM_TEXT_BYTES),
             ..problem.clone()
         };
         Self {

@@ -39,6 +39,7 @@ use crate::limits::{
 };
 use crate::predicates::is_live;
 use crate::store::Tables;
+use crate::volumes::advice::fix_after_repair;
 
 const NOTHING_NEEDED: &str = "If the site works, nothing more is needed.";
 
@@ -422,9 +423,18 @@ fn just_stopped(
 fn absent_nearby(check: &Check<'_>, service: &Service, dependencies: &Dependencies<'_>) -> Option<(String, String)> {
     if let Some(problem) = down_in_stack(check.tables, service, check.now) {
         let other = &problem.subject.service;
+        let mut restores = check
+            .tables
+            .service_backup_records(other)
+            .filter_map(|record| record.rejected);
+        let fix = if restores.any(|restore| restore.until > problem.since) {
+            fix_after_repair(&problem.fix)
+        } else {
+            &problem.fix
+        };
         return Some((
             format!("Service {other} of the same stack is down."),
-            format!("If the site needs {other}, repair that first. {}", problem.fix),
+            format!("If the site needs {other}, repair that first. {fix}"),
         ));
     }
     let mut in_stack = dependencies

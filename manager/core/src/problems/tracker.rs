@@ -33,6 +33,7 @@ use crate::limits::{
 use crate::plan::Step;
 use crate::random::Random;
 use crate::store::Tables;
+use crate::volumes::advice::fix_after_repair;
 
 /// A problem that is pending, firing or recovering.
 #[derive(Debug)]
@@ -574,10 +575,13 @@ impl Tracker {
                 (None, _) => return None,
             };
             let cause = entry.finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
-            let problem = Problem {
+            let mut problem = Problem {
                 caused_by: cause.map(|cause| cause.shown().key()),
                 ..entry.shown().clone()
             };
+            if state == ProblemState::Recovering {
+                problem.fix = fix_after_repair(&problem.fix).to_owned();
+            }
             Some((problem, state))
         })
     }

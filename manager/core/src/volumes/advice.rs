@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    BackupRecord, Home, LoggedError, NodeId, Service, ServiceMode, ServiceSpec, Task, Timestamp, UpdateOrder,
-    VolumeFault, VolumeRecord, WAIT_FOR_VOLUMES, WaitForVolumes,
+    BackupRecord, Home, LoggedError, NodeId, RejectedBackups, Service, ServiceMode, ServiceSpec, Task, Timestamp,
+    UpdateOrder, VolumeFault, VolumeRecord, WAIT_FOR_VOLUMES, WaitForVolumes,
 };
 use shoal_syntax::human::counted;
 
@@ -325,18 +325,15 @@ pub(crate) fn for_damaged_files(
         .iter()
         .find(|record| record.backup.is_some() && stack_of(&record.service) == stack_of(service))?;
     let subject = record.subject();
-    if let Some(since) = damaged_since {
-        // A backup may have been made between the damage and its first report.
-        if let Some(restore) = record.rejected.filter(|restore| since <= restore.until) {
-            let second_before = Timestamp(restore.after.0.saturating_sub(1_000_000_000));
-            return Some(format!(
-                "the backup of {} has been restored; if the log has reported damage since {}, that backup has it too, \
-                 and `shoal backup restore {subject} --at {}` restores the one before it",
-                utc(restore.after),
-                utc(restore.until),
-                utc(second_before)
-            ));
+    let last_restore = record
+        .rejected
+        .filter(|restore| damaged_since.is_some_and(|since| since <= restore.until));
+    if let Some(restore) = last_restore {
+        // With a later backup, the program may have worked in between, so the user must choose.
+        if record.backup.as_ref().is_some_and(|last| last.at <= restore.until) {
+            return Some(for_damaged_backup(&subject, restore));
         }
+    } else if let Some(since) = damaged_since {
         return Some(format!(
             "if the log confirms that data is damaged or lost, `shoal backup restore {subject} --at {}` restores the \
              last backup before the failures, and sets the present files aside, with all that was written after it; if \
@@ -349,6 +346,27 @@ pub(crate) fn for_damaged_files(
          shoal backup restore {subject} --at TIME, which sets the present files aside, with all that was written \
          after that backup"
     ))
+}
+
+/// The restored backup may have been made between the damage and its first report.
+fn for_damaged_backup(subject: &str, restore: RejectedBackups) -> String {
+    let second_before = Timestamp(restore.after.0.saturating_sub(1_000_000_000));
+    format!(
+        "the backup of {} has been restored; if the program has not worked since {}, that backup has the damage too, \
+         and `shoal backup restore {subject} --at {}` restores the one before it",
+        utc(restore.after),
+        utc(restore.until),
+        utc(second_before)
+    )
+}
+
+/// Returns the stored fix of a problem that has been repaired. Its restore would now set good data aside.
+pub(crate) fn fix_after_repair(fix: &str) -> &str {
+    if fix.contains("`shoal backup restore ") {
+        "While it fails, `shoal status` gives the current advice."
+    } else {
+        fix
+    }
 }
 
 pub(crate) fn backup_may_help(error: LoggedError) -> bool {

@@ -143,7 +143,7 @@ fn restore(swarm: &mut Swarm, backup_time: Timestamp) {
 }
 
 #[test]
-fn a_restore_that_brings_the_damage_back_is_not_advised_again() {
+fn a_restore_is_not_advised_again_after_it_has_failed_or_after_the_repair() {
     let mut swarm = with_default_backups();
     for _ in 0..2 {
         end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
@@ -156,6 +156,15 @@ fn a_restore_that_brings_the_damage_back_is_not_advised_again() {
     swarm.wait(200);
     let fix = &swarm.list(ActorKind::Host, None)[0].problem.fix;
     assert!(fix.contains("restore shop_db.1 --at 2020-09-13T12:26:39Z`"), "{fix}");
+
+    let mut spec = swarm.host.plane.tables().service_named("shop_db").unwrap().spec.clone();
+    "db".clone_into(&mut spec.task.container.image);
+    swarm.release(spec, false);
+    swarm.wait(120);
+    let recovering = swarm.list(ActorKind::Host, None);
+    let crash_loop = recovering.iter().find(|view| view.problem.rule == Rule::CrashLoop);
+    let fix = &crash_loop.unwrap().problem.fix;
+    assert!(fix.contains("gives the current advice"), "{recovering:#?}");
 }
 
 #[test]
@@ -475,6 +484,37 @@ fn a_missing_repository_is_created_with_the_service_s_password() {
         fix.contains("restic -r rest:http://backups/services/shop_db init"),
         "{fix}"
     );
+}
+
+#[test]
+fn the_fix_for_an_emptied_storage_creates_every_repository() {
+    let mut swarm = with_default_backups();
+    swarm.create(with_volume(on_manager(in_stack("blog", "db", service("db", 1)))));
+    swarm.wait(5);
+    for _check_then_backups in 0..3 {
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    }
+    for reference in ["shop_db", "blog_db", ""] {
+        swarm.send(ControlRequest::RequestBackupAction {
+            reference: reference.to_owned(),
+            request: BackupAction::Backup,
+        });
+    }
+    swarm.wait(5);
+    end_jobs(
+        &mut swarm,
+        Err("repository r had backups, but is missing now".to_owned()),
+    );
+    let records = swarm.announced();
+    assert_eq!(records.len(), 1, "{records:#?}");
+    let fix = &records[0].problem.fix;
+    for part in [
+        "restic -r rest:http://backups/swarm init",
+        "for service in blog/blog_db shop/shop_db; do",
+        "restic -r rest:http://backups/services/${service#*/} init; done",
+    ] {
+        assert!(fix.contains(part), "{fix}");
+    }
 }
 
 #[test]
