@@ -184,7 +184,7 @@ fn restic_command(
     Some(format!("`(set -a; . ./FILE && {command})`, where FILE is {file}"))
 }
 
-/// Continues the advice for the swarm's missing repository, under whose message those of the default backups are listed.
+/// Continues the advice for the swarm's missing repository, whose message stands for the default backups too.
 pub(super) fn for_missing_service_repositories(tables: &Tables) -> Option<String> {
     let mut parent = None;
     let mut owners = BTreeSet::new();
@@ -206,7 +206,8 @@ pub(super) fn for_missing_service_repositories(tables: &Tables) -> Option<String
     let owners: Vec<String> = owners.into_iter().take(REPOSITORIES_NAMED_MAX).collect();
     Some(format!(
         "The repositories of services are missing too. If they are lost as well, create them with `(set -a; . ./FILE \
-         && for service in {}; do {} restic -r {parent}${{service#*/}} init; done)`, and run `shoal backup create --all`.",
+         && for service in {}; do {} restic -r {parent}${{service#*/}} init; done)`, and run \
+         `shoal backup create --all`.",
         owners.join(" "),
         derived_password("$service")
     ))
