@@ -92,12 +92,14 @@ impl LogArchive {
         names
     }
 
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.newest_files(name).iter().any(|path| path.exists())
+    }
+
     /// Returns the stack of the task `name`. It is empty if there was none, or it was not recorded.
     pub(crate) fn stack(&self, name: &str) -> String {
         let mut value = [0; 256];
-        // The newest file was not archived if it was empty, so also try the first rotated one.
-        for number in 0..2 {
-            let path = rotated_log_path(&self.path(name), number);
+        for path in self.newest_files(name) {
             if let Ok(length) = getxattr(path, STACK_ATTRIBUTE, &mut value[..]) {
                 return String::from_utf8_lossy(&value[..length]).into_owned();
             }
@@ -175,6 +177,11 @@ impl LogArchive {
 
     fn path(&self, name: &str) -> PathBuf {
         self.directory.join(format!("{name}.log"))
+    }
+
+    /// Returns the current file and the first rotated one, because the current one is not archived if it is empty.
+    fn newest_files(&self, name: &str) -> [PathBuf; 2] {
+        [0, 1].map(|number| rotated_log_path(&self.path(name), number))
     }
 
     /// Hard-links the non-empty files of a rotated log into the archive, or copies them if it is on another file

@@ -330,10 +330,14 @@ impl LogSource for TaskContainers {
     }
 
     async fn lines(&self, container: &str, query: LogQuery) -> Result<Lines, ContainerError> {
-        match self.engine.logs(container, query.clone()).await {
-            Err(ContainerError::NotFound(_)) => self.archive.lines(container, query).await,
-            found => found.map(|(_tty, lines)| lines),
+        let opened = self.engine.logs(container, query.clone()).await;
+        // A removal deletes the log files before the engine forgets the container, so check for one after opening
+        // them. The archive has the whole log before the removal begins.
+        let is_intact = self.engine.inspect(container).is_ok_and(|view| !view.removing);
+        if !is_intact && self.archive.has(container) {
+            return self.archive.lines(container, query).await;
         }
+        opened.map(|(_tty, lines)| lines)
     }
 }
 

@@ -2,9 +2,9 @@
 //! host, and cleanup when the client exits.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use shoal_cluster_tests::{Client, Follower, Registry, Swarm, run, wait_for};
+use shoal_cluster_tests::{Client, Follower, Registry, Swarm, run, wait_for, wait_until_eq};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -333,4 +333,36 @@ fn down_host_is_reported_in_one_line(swarm: &mut Swarm) {
         "following should end when the service is removed: {:?}",
         follow.seen()
     );
+}
+
+#[test]
+fn a_log_is_complete_at_every_moment_of_its_removal() {
+    let swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let image = registry.push_shell("shell", "1");
+    // The files in the anonymous volume prolong the removal, after the container's log files have been deleted.
+    let script = "cd /scratch; seq 20000 | xargs touch; echo filled; sleep 1d";
+    let create = [
+        "service",
+        "create",
+        "-d",
+        "--name",
+        "say",
+        "--init",
+        "--mount",
+        "dst=/scratch",
+    ];
+    swarm
+        .cli(0, &[&create[..], &[&image, "sh", "-c", script]].concat())
+        .ok();
+    let log = || swarm.cli(0, &["service", "logs", "--raw", "--since", "1h", "say"]).out;
+    wait_until_eq("the volume is filled", TIMEOUT * 4, &"filled\n".to_owned(), log);
+
+    swarm.cli(0, &["service", "rm", "say"]).ok();
+    let deadline = Instant::now() + TIMEOUT * 4;
+    while !swarm.cli(0, &["ps", "-aq"]).ok().is_empty() {
+        assert_eq!(log(), "filled\n");
+        assert!(Instant::now() < deadline, "the container should be removed");
+    }
+    assert_eq!(log(), "filled\n");
 }
