@@ -11,6 +11,7 @@ mod mail;
 mod oauth;
 mod outage_file;
 mod secrets;
+mod smtp;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::driver::Clock;
-use crate::limits::{ALERT_PASS_INTERVAL, ALERT_SEND_TIMEOUT, LEADER_SEARCH_VALIDITY, LEADER_WAIT};
+use crate::limits::{ALERT_PASS_INTERVAL, ALERT_SEND_TIMEOUT, LEADER_SEARCH_VALIDITY, LEADER_WAIT, MAIL_SEND_TIMEOUT};
 use crate::log_broker::now;
 use crate::{ChangeSet, LocalStatus, ManagerHandle, OtherManagers};
 pub use channel::parse_channel;
@@ -235,12 +236,17 @@ async fn send(message: &Message) -> Result<(), SendError> {
     }
     let sending = async {
         match spec.kind {
-            ChannelKind::Email => mail::send(message).await,
+            ChannelKind::Email => smtp::send(message).await,
             _ => http::send(message).await,
         }
     };
+    let limit = if spec.kind == ChannelKind::Email {
+        MAIL_SEND_TIMEOUT
+    } else {
+        ALERT_SEND_TIMEOUT
+    };
     let timed_out = |_| SendError {
-        message: format!("{} did not respond within {ALERT_SEND_TIMEOUT:?}", spec.destination),
+        message: format!("{} did not respond within {limit:?}", spec.destination),
         retry_after: None,
         // A user's own program may hang on one message.
         scope: if spec.kind == ChannelKind::Webhook {
@@ -249,7 +255,7 @@ async fn send(message: &Message) -> Result<(), SendError> {
             FailureScope::Channel
         },
     };
-    timeout(ALERT_SEND_TIMEOUT, sending).await.map_err(timed_out)?
+    timeout(limit, sending).await.map_err(timed_out)?
 }
 
 #[cfg(test)]

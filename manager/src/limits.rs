@@ -348,8 +348,14 @@ pub(crate) const OIDC_CLOCK_SKEW: f64 = 30.0;
 /// Changes that arrive within this time lead to one plan of notifications.
 pub(crate) const ALERT_PASS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The timeout for sending a notification. The Standard Webhooks specification recommends 15 to 30 seconds.
+/// The timeout for a notification over HTTP. The Standard Webhooks specification recommends 15 to 30 seconds.
 pub(crate) const ALERT_SEND_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The timeouts for each reply of a mail server, and for a whole mail. A server may delay every unknown recipient and
+/// scan the data before it answers, and a mail that times out after its data is delivered twice.
+pub(crate) const MAIL_REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const MAIL_SEND_TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const MAIL_QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a notification waits for the log lines that it quotes. The failing task's node may be the one that is down.
 pub(crate) const ALERT_LOG_TIMEOUT: Duration = Duration::from_secs(5);

@@ -80,7 +80,9 @@ pub(super) fn interpret(spec: &AlertChannelSpec, response: &Response<Bytes>) -> 
         400 | 409 | 413 | 422 => FailureScope::Message,
         // A user's own program or its firewall may also answer one message with these.
         403 | 404 | 406 if spec.kind == ChannelKind::Webhook => FailureScope::Message,
-        // So may a filter in front of any receiver, but they also occur while it is down.
+        // A firewall may redirect one message to its error page, but the URL or the password may also be wrong.
+        300..=399 | 401 if spec.kind == ChannelKind::Webhook => FailureScope::Unclear,
+        // A filter in front of any receiver may refuse one message with these, but they also occur while it is down.
         403 | 406 | 408 | 415 | 424 | 451 | 500..=599 => FailureScope::Unclear,
         _ => FailureScope::Channel,
     };

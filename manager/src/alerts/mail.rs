@@ -1,30 +1,24 @@
-//! Sends a message as plain-text mail. A password is sent only over TLS.
+//! Reads the URL of a mail channel, composes its plain-text mail, and logs in to its server. A password is sent only
+//! over TLS. `smtp` delivers the mail.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use lettre::Address;
 use lettre::message::Mailbox;
 use lettre::message::header::ContentType;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS, Mechanism};
 use lettre::transport::smtp::client::{Certificate, SmtpConnection, TlsParameters};
-use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
+use lettre::transport::smtp::commands::Mail;
 use lettre::transport::smtp::extension::{ClientId, MailBodyParameter, MailParameter};
 use lettre::transport::smtp::{Error, SUBMISSION_PORT, SUBMISSIONS_PORT};
-use shoal_manager_core::alerts::{FailureScope, Message, SendError};
+use shoal_manager_core::alerts::{Message, SendError};
 use shoal_proto::model::is_host_name;
-use tokio::sync::oneshot;
 use url::{Host, Url};
 
 use super::oauth::OAuthClient;
-use super::secrets::{decode, parse_url};
-use crate::limits::{ALERT_SEND_TIMEOUT, MAIL_TEXT_BYTES};
+use super::secrets::decode;
+use crate::limits::{MAIL_REPLY_TIMEOUT, MAIL_TEXT_BYTES};
 use crate::refusal::redact;
-
-/// The reply after which an SMTP server takes no further command.
-const CLOSING_CONNECTION: u16 = 421;
-/// The reply for a full mailbox. For a recipient, it counts as temporary (RFC 5321, 4.5.3.1.10).
-const STORAGE_EXCEEDED: u16 = 552;
-/// The enhanced status code for a full mailbox (RFC 3463), which some servers send with another reply.
-const MAILBOX_FULL: &str = " 5.2.2 ";
 
 /// The settings in a mail URL. It has no `Debug`, which would print the password.
 pub(super) struct Account {
@@ -149,7 +143,7 @@ impl Account {
         };
         let address = (self.host.as_str(), self.port);
         let mut server =
-            SmtpConnection::connect(address, Some(ALERT_SEND_TIMEOUT), &name, implicit_tls.as_ref(), None)?;
+            SmtpConnection::connect(address, Some(MAIL_REPLY_TIMEOUT), &name, implicit_tls.as_ref(), None)?;
         let starts_tls = match self.security {
             Security::RequiredStartTls => true,
             Security::OptionalStartTls => server.can_starttls(),
@@ -169,75 +163,31 @@ impl Account {
         Ok(server)
     }
 
-    /// Hands the mail to the server, for each recipient that it accepts (RFC 5321, 3.3). lettre's own `send` would not
-    /// tell which were refused. It blocks.
-    fn submit(&self, server: &mut SmtpConnection, message: &Message) -> Result<(), SendError> {
-        let mail = self.compose(message)?.formatted();
+    /// Opens a connection, and begins a transaction for `mail`. It blocks.
+    pub(super) fn begin(&self, ca_pem: &str, mail: &[u8]) -> Result<SmtpConnection, Error> {
         let mut options = Vec::new();
-        if self
-            .to
-            .iter()
-            .chain([&self.from])
-            .any(|mailbox| !mailbox.email.to_string().is_ascii())
-        {
+        let mut mailboxes = self.to.iter().chain([&self.from]);
+        if mailboxes.any(|mailbox| !mailbox.email.to_string().is_ascii()) {
             options.push(MailParameter::SmtpUtfEight);
         }
         if !mail.is_ascii() {
             options.push(MailParameter::Body(MailBodyParameter::EightBitMime));
         }
-        let sender = Mail::new(Some(self.from.email.clone()), options);
-        server.command(sender).map_err(|error| self.describe(&error))?;
+        let mut server = self.connect(ca_pem)?;
+        server.command(Mail::new(Some(self.from.email.clone()), options))?;
+        Ok(server)
+    }
 
-        let is_retry = !message.recipients.is_empty();
-        let mut has_recipient = false;
-        let mut refusals: Vec<String> = Vec::new();
-        let mut deferred = Vec::new();
-        let mut rejection = None;
-        for recipient in &self.to {
-            let address = recipient.email.to_string();
-            if is_retry && !message.recipients.contains(&address) {
-                continue;
-            }
-            match server.command(Rcpt::new(recipient.email.clone(), Vec::new())) {
-                Ok(_) => has_recipient = true,
-                Err(error) if error.status().is_none() => return Err(self.describe(&error).into()),
-                Err(error) if error.status().is_some_and(|code| u16::from(code) == CLOSING_CONNECTION) => {
-                    let reason = self.describe(&error);
-                    return Err(format!("the server closed the connection at {address}: {reason}").into());
-                }
-                Err(error) => {
-                    refusals.push(format!("{address} was refused: {}", self.describe(&error)));
-                    if error.is_transient() || is_mailbox_full(&error) {
-                        deferred.push(address);
-                    } else {
-                        rejection = refusals.last().cloned();
-                    }
-                }
-            }
+    pub(super) fn recipients(&self) -> Vec<Address> {
+        self.to.iter().map(|mailbox| mailbox.email.clone()).collect()
+    }
+
+    /// Replaces an OAuth client's secret with an access token. Without OAuth, it does nothing.
+    pub(super) async fn fetch_token(&mut self, ca_pem: &str) -> Result<(), SendError> {
+        if let Some(client) = &self.oauth {
+            self.password = client.fetch_token(&self.password, ca_pem).await?;
         }
-        if has_recipient {
-            let sent = server.command(Data).and_then(|_| server.message(&mail));
-            sent.map_err(|error| SendError {
-                message: self.describe(&error),
-                retry_after: None,
-                scope: if error.is_permanent() {
-                    FailureScope::Message
-                } else if error.is_transient() {
-                    FailureScope::Unclear
-                } else {
-                    FailureScope::Channel
-                },
-            })?;
-        }
-        if refusals.is_empty() {
-            return Ok(());
-        }
-        let mut error = SendError::from(refusals.join("; "));
-        if has_recipient || is_retry {
-            error.message += "; the other recipients got the mail";
-            error.scope = FailureScope::Recipients { deferred, rejection };
-        }
-        Err(error)
+        Ok(())
     }
 
     /// Returns the error with the server's reply, but without the password in any form in which it was sent.
@@ -259,11 +209,6 @@ impl Account {
         }
         parameters.build()
     }
-}
-
-fn is_mailbox_full(error: &Error) -> bool {
-    let has_reply_code = error.status().is_some_and(|code| u16::from(code) == STORAGE_EXCEEDED);
-    has_reply_code || error.to_string().contains(MAILBOX_FULL)
 }
 
 /// Returns the name for EHLO. Servers refuse a loopback address or a name without a domain, so a short host name gets
@@ -290,38 +235,4 @@ fn parse_mailbox(encoded: &str) -> Result<Mailbox, String> {
     decode(encoded)
         .parse()
         .map_err(|_| invalid_url("an address is malformed"))
-}
-
-pub(super) async fn send(message: &Message) -> Result<(), SendError> {
-    let spec = message.channel.spec.clone();
-    let mut account = Account::new(&parse_url(&spec)?, &spec.secret.0)?;
-    if let Some(client) = &account.oauth {
-        let token = client.fetch_token(&account.password, &spec.ca_pem).await?;
-        account.password = token;
-    }
-    let message = message.clone();
-    let (reply, result) = oneshot::channel();
-    let submit = move || {
-        let mut connection = account.connect(&spec.ca_pem);
-        let mut result = match &mut connection {
-            Ok(server) => account.submit(server, &message),
-            Err(error) => Err(SendError::from(account.describe(error))),
-        };
-        if let Err(error) = &mut result {
-            error.message = format!("failed to send mail through {}: {}", spec.destination, error.message);
-        }
-        // Fails only if the caller has stopped waiting.
-        let _ = reply.send(result);
-        // This sends QUIT and closes the connection. A slow answer must not make a delivered mail time out.
-        if let Ok(server) = &mut connection {
-            server.abort();
-        }
-    };
-    // Use a separate thread instead of `spawn_blocking`. A stopping daemon waits for the runtime's blocking threads, so
-    // a slow mail server would delay it.
-    std::thread::Builder::new()
-        .name("mail".to_owned())
-        .spawn(submit)
-        .map_err(|error| error.to_string())?;
-    result.await.map_err(|error| error.to_string())?
 }

@@ -487,7 +487,8 @@ fn a_response_gives_its_reason_and_its_scope() {
             "chat not found",
             FailureScope::Message,
         ),
-        (401, "No key for /hidden", "No key for ...", FailureScope::Channel),
+        (401, "No key for /hidden", "No key for ...", FailureScope::Unclear),
+        (429, "Slow down", "Slow down", FailureScope::Channel),
     ] {
         let response = hyper::Response::builder()
             .status(status)
@@ -522,6 +523,69 @@ async fn a_refused_recipient_is_named_and_blocks_no_other() {
     let deferred = ["eve", "max", "sam"].map(|name| format!("{name}@a.example")).to_vec();
     let rejection = Some(expected.to_owned());
     assert_eq!(error.scope, FailureScope::Recipients { deferred, rejection });
+}
+
+/// Serves one mail. It hangs up on `bob` and `eve`, and finds the mailbox of `max` full after the data. Returns the
+/// commands that named the recipients, if it has accepted the mail.
+async fn serve_strictly(stream: tokio::net::TcpStream) -> Option<String> {
+    let mut stream = BufReader::new(stream);
+    stream.write_all(b"220 a\r\n").await.unwrap();
+    let mut recipients = String::new();
+    loop {
+        let mut line = String::new();
+        if stream.read_line(&mut line).await.unwrap() == 0 {
+            return None;
+        }
+        let (reply, is_last) = match line.get(..4).unwrap_or(&line) {
+            "RCPT" if line.contains("bob@") => ("550 5.1.1 No such user\r\n", true),
+            "RCPT" if line.contains("eve@") => ("421 4.7.0 Closing\r\n", true),
+            "RCPT" => {
+                recipients += &line;
+                ("250 a\r\n", false)
+            }
+            ".\r\n" if recipients.contains("max@") => ("552 Mailbox full\r\n", true),
+            ".\r\n" => {
+                stream.write_all(b"250 a\r\n").await.unwrap();
+                return Some(recipients);
+            }
+            "EHLO" | "MAIL" => ("250 a\r\n", false),
+            "DATA" => ("354 a\r\n", false),
+            _ => ("", false),
+        };
+        stream.write_all(reply.as_bytes()).await.unwrap();
+        if is_last {
+            return None;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_recipient_that_fails_the_whole_transaction_blocks_no_other() {
+    for (name, reason, is_deferred) in [("bob", "550", false), ("eve", "421", true), ("max", "552", true)] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let host = listener.local_addr().unwrap();
+        let address = format!("{name}@a.example");
+        let message = message(
+            &format!("smtp://{host}?from=a@a.example&to={address},ann@a.example"),
+            "",
+        );
+        let serve = async {
+            let mut accepted = Vec::new();
+            for _connection in 0..3 {
+                accepted.extend(serve_strictly(listener.accept().await.unwrap().0).await);
+            }
+            accepted
+        };
+        let (result, accepted) = tokio::join!(send(&message), serve);
+        assert_eq!(accepted, ["RCPT TO:<ann@a.example>\r\n"], "{name}");
+        let error = result.unwrap_err();
+        assert!(error.message.contains(reason), "{error:?}");
+        let FailureScope::Recipients { deferred, rejection } = error.scope else {
+            panic!("{error:?}");
+        };
+        assert_eq!(deferred.contains(&address), is_deferred, "{name}");
+        assert_eq!(rejection.is_none(), is_deferred, "{name}");
+    }
 }
 
 #[test]
