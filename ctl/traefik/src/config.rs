@@ -113,8 +113,12 @@ impl Config {
     fn provider_reads_static_file(&self, path: &Path) -> bool {
         let file = Path::new(text(&self.statics, "providers.file.filename"));
         let directory = Path::new(text(&self.statics, "providers.file.directory"));
-        let has_usual_name = file.file_stem().is_some_and(|stem| stem == "traefik");
-        file.file_name() == path.file_name() || has_usual_name || directory == Path::new("/etc/traefik")
+        let is_usual_file = file.file_stem().is_some_and(|stem| stem == "traefik");
+        if is_usual_file {
+            let is_static_directory = |parent: &Path| ["", ".", "/", "/etc/traefik"].map(Path::new).contains(&parent);
+            return file.parent().is_some_and(is_static_directory);
+        }
+        file.file_name() == path.file_name() || directory == Path::new("/etc/traefik")
     }
 
     pub(crate) fn traefik_services(&self) -> impl Iterator<Item = &Service> {

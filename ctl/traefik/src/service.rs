@@ -40,7 +40,8 @@ pub(crate) struct Service {
     published: Vec<PublishedPort>,
     exposed: Vec<String>,
     mounts: Vec<Mount>,
-    is_built: bool,
+    /// It has `build` or `volumes_from`, whose files the Compose file does not show.
+    has_unlisted_files: bool,
 }
 
 impl Service {
@@ -70,7 +71,7 @@ impl Service {
                 .map(|entry| entry.trim_end_matches("/tcp").to_owned())
                 .collect(),
             mounts: Mount::from_file(document, service, base),
-            is_built: !service["build"].is_null(),
+            has_unlisted_files: !service["build"].is_null() || !service["volumes_from"].is_null(),
         }
     }
 
@@ -107,7 +108,7 @@ impl Service {
                 .flat_map(|network| network.aliases.clone())
                 .collect(),
             mounts,
-            is_built: false,
+            has_unlisted_files: false,
             network_mode: network_mode.to_owned(),
             published: ports.filter_map(PublishedPort::from_spec).collect(),
             exposed: Vec::new(),
@@ -204,7 +205,7 @@ impl Service {
 
     /// Returns whether its image or a mounted directory may have a static file that the Compose file does not show.
     pub(crate) fn may_hide_static_file(&self) -> bool {
-        self.is_built || self.mounts_static_directory()
+        self.has_unlisted_files || self.mounts_static_directory()
     }
 
     fn mounts_static_directory(&self) -> bool {
@@ -226,8 +227,29 @@ impl Service {
         paths.iter().flat_map(|path| self.mounts_at(path)).collect()
     }
 
+    /// Returns where the files at or below a path come from. A part that no mount covers has an unknown source, unless
+    /// the image is Traefik's own, which has no configuration.
+    pub(crate) fn sources_at(&self, path: &Path) -> Vec<Mount> {
+        let target = Path::new("/").join(path);
+        let mut sources = self.mounts_at(path);
+        let is_covered = sources.iter().any(|mount| mount.target == target);
+        let may_have_files = self.has_unlisted_files || !self.has_official_image();
+        if may_have_files && !is_covered {
+            sources.push(Mount { source: None, target });
+        }
+        sources
+    }
+
+    /// A registry's mirror of the image counts too.
+    fn has_official_image(&self) -> bool {
+        let (namespace, last_part) = self.image.rsplit_once('/').unwrap_or(("library", &self.image));
+        let owner = namespace.rsplit('/').next();
+        let name = last_part.split([':', '@']).next();
+        name == Some("traefik") && matches!(owner, Some("library" | "traefik" | "docker.io"))
+    }
+
     /// Returns what it mounts at or below a path. The working directory of Traefik's image is the root.
-    pub(crate) fn mounts_at(&self, path: &Path) -> Vec<Mount> {
+    fn mounts_at(&self, path: &Path) -> Vec<Mount> {
         let path = Path::new("/").join(path);
         let mut parts: Vec<Mount> = Vec::new();
         let mut mounts: Vec<&Mount> = self.mounts.iter().collect();

@@ -147,15 +147,15 @@ impl Setup {
     }
 
     fn sources(&self) -> Sources {
-        let mounts_at = |key: &str| {
+        let sources_at = |key: &str| {
             let mut mounts = Vec::new();
             for path in list(self.config.statics.get(key)) {
                 let services = self.config.traefik_services();
-                mounts.extend(services.flat_map(|service| service.mounts_at(Path::new(&path))));
+                mounts.extend(services.flat_map(|service| service.sources_at(Path::new(&path))));
             }
             mounts
         };
-        let mut files = mounts_at("providers.file.filename");
+        let mut files = sources_at("providers.file.filename");
         files.extend(self.config.traefik_services().flat_map(Service::static_files));
         let reads_directory = self.config.has_static_key("providers.file.directory");
         Sources {
@@ -165,7 +165,7 @@ impl Setup {
                 .traefik_services()
                 .flat_map(Service::possible_static_files)
                 .collect(),
-            directory: reads_directory.then(|| mounts_at("providers.file.directory")),
+            directory: reads_directory.then(|| sources_at("providers.file.directory")),
         }
     }
 
