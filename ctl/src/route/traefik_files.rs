@@ -15,6 +15,10 @@ use crate::stack::document::is_same_file;
 
 /// The sections of Traefik's dynamic configuration that can guard a site.
 const DYNAMIC_SECTIONS: [&str; 3] = ["http", "tcp", "tls"];
+/// The extensions of other files that are mounted for Traefik. Any other name, such as a domain, may be a directory's.
+const FILE_EXTENSIONS: [&str; 11] = [
+    "cer", "cert", "crt", "key", "pem", "json", "htpasswd", "txt", "log", "sock", "env",
+];
 /// The extensions of files from which a deployment produces one of Traefik's, as in `tls.yml.j2`.
 const TEMPLATE_EXTENSIONS: [&str; 5] = ["j2", "tmpl", "tpl", "template", "enc"];
 
@@ -73,7 +77,13 @@ impl TraefikFiles {
         if sources.directory.as_ref().is_some_and(Vec::is_empty) {
             files.extend(self.neighbours().into_iter().filter_map(as_dynamic_file));
         }
-        let mut warnings: BTreeSet<String> = files.iter().filter_map(|file| self.warning_on_file(file)).collect();
+        files.sort();
+        files.dedup();
+        let mut copies = self.copies(sources);
+        let mut warnings: BTreeSet<String> = files
+            .iter()
+            .filter_map(|file| self.warning_on_file(file, &mut copies))
+            .collect();
         for mount in &remote_directories {
             let is_only_candidate = remote_directories.len() == 1 && self.directories().next().is_some();
             if !is_only_candidate && !self.has_copy_of_directory(mount) {
@@ -83,17 +93,31 @@ impl TraefikFiles {
         warnings
     }
 
-    fn warning_on_file(&self, file: &Mount) -> Option<String> {
-        let has_copy = file
-            .source
-            .iter()
-            .chain([&file.target])
-            .any(|path| self.has_namesake(path));
+    /// Returns the named files that may stand in for others, because Traefik does not mount them.
+    fn copies(&self, sources: &Sources) -> Vec<&Path> {
+        let mounts = sources.files.iter().chain(sources.directory.iter().flatten());
+        let mounted: Vec<PathBuf> = mounts
+            .filter_map(|mount| mount.source.as_ref()?.canonicalize().ok())
+            .collect();
+        let is_mounted = |path: &Path| {
+            let path = path.canonicalize().unwrap_or_default();
+            mounted.iter().any(|source| path.starts_with(source))
+        };
+        self.paths()
+            .filter(|path| path.is_file() && !is_mounted(path))
+            .collect()
+    }
+
+    /// Returns `None` if the file was named, or if it can take one of the `copies`.
+    fn warning_on_file(&self, file: &Mount, copies: &mut Vec<&Path>) -> Option<String> {
         let Some(source) = file.source.as_ref().and_then(|source| source.canonicalize().ok()) else {
+            let has_copy = take_copy(copies, file);
             return (!has_copy).then(|| warning_on_remote_source(file, "a copy with that name"));
         };
         let is_usable = is_yaml(&source) || source.is_dir();
-        if self.contains(&source) || (!is_usable && has_copy) {
+        // The target of a template in a searched directory is the file that it produces.
+        let has_substitute = !is_usable && (self.contains(&file.target) || take_copy(copies, file));
+        if self.contains(&source) || has_substitute {
             return None;
         }
         let addition = if is_usable {
@@ -142,12 +166,19 @@ impl TraefikFiles {
     fn contains(&self, path: &Path) -> bool {
         self.paths().any(|named| is_same_file(named, path))
     }
+}
 
-    /// Returns whether a named file has the same name, apart from its directory and its extension.
-    fn has_namesake(&self, path: &Path) -> bool {
-        self.paths()
-            .any(|named| named.is_file() && named.file_stem() == path.file_stem())
-    }
+/// Removes a copy with the name of the file's source or target, apart from the extension. Returns whether there was one.
+fn take_copy(copies: &mut Vec<&Path>, file: &Mount) -> bool {
+    let is_namesake = |copy: &&Path| {
+        let mut names = file.source.iter().chain([&file.target]);
+        names.any(|name| name.file_stem() == copy.file_stem())
+    };
+    let Some(index) = copies.iter().position(is_namesake) else {
+        return false;
+    };
+    copies.remove(index);
+    true
 }
 
 fn warning_on_remote_source(mount: &Mount, copy: &str) -> String {
@@ -179,7 +210,8 @@ fn may_be_directory(path: &Path) -> bool {
     let is_hidden = path
         .file_name()
         .is_some_and(|name| name.to_string_lossy().starts_with('.'));
-    !is_hidden && path.extension().is_none_or(|extension| extension == "d")
+    let extension = path.extension().unwrap_or_default();
+    !is_hidden && !FILE_EXTENSIONS.iter().any(|known| extension == *known)
 }
 
 /// Returns the files, and the directories that lie too deep to be searched. It follows no links to directories.

@@ -894,6 +894,7 @@ fn a_copy_must_stand_in_for_a_source_that_is_elsewhere() {
         ("volumes: ['./ignored/tls.yml:/conf/10.yml']", "copy/tls.yml"),
         ("volumes: ['/only/on/the/server:/conf']", "copy"),
         ("volumes: ['rules:/conf/conf.d']", "copy"),
+        ("volumes: ['/only/on/the/server:/conf/shop.test']", "copy"),
     ] {
         let proxy = format!("{WITH_DIRECTORY}, {mount}");
         let outcome = import_with_proxy(&proxy, &files, "--traefik dynamic.yml");
@@ -934,6 +935,36 @@ fn only_a_copy_with_the_right_name_stands_in_for_one_of_several_sources() {
         );
         let complete = import_with_proxy(&proxy, &files, "--traefik copy");
         assert_eq!(complete.code, 0, "{mounts}: {}", complete.notes);
+    }
+}
+
+#[test]
+fn a_file_stands_in_for_only_one_source() {
+    let files = [("edge/a/tls.yml", "tls: {}"), ("copy/tls.yml", "tls: {}")];
+    for first in ["./a/tls.yml", "/remote/a/tls.yml"] {
+        let proxy = format!("{WITH_DIRECTORY}, volumes: ['{first}:/conf/1.yml', '/remote/b/tls.yml:/conf/2.yml']");
+        let outcome = import_with_proxy(&proxy, &files, "--traefik edge/a/tls.yml");
+        assert_eq!(outcome.code, 2, "{first}: {}", outcome.notes);
+        let complete = import_with_proxy(&proxy, &files, "--traefik edge/a/tls.yml --traefik copy/tls.yml");
+        assert_eq!(complete.code, 0, "{first}: {}", complete.notes);
+    }
+}
+
+#[test]
+fn an_image_or_another_container_may_add_dynamic_files() {
+    let files = [("edge/tls.yml", "tls: {}"), ("copy/rules.yml", "tls: {}")];
+    let flags = "--entrypoint web=80 --traefik edge/tls.yml";
+    for (keys, code) in [
+        ("build: .", 2),
+        ("image: team/traefik", 2),
+        ("image: traefik, volumes_from: [rules]", 2),
+        ("image: 'mirror.test:5000/library/traefik:3'", 0),
+    ] {
+        let proxy = WITH_DIRECTORY.replace("image: traefik", keys) + ", volumes: ['./tls.yml:/conf/tls.yml']";
+        let outcome = import_with_proxy(&proxy, &files, flags);
+        assert_eq!(outcome.code, code, "{keys}: {}", outcome.notes);
+        let complete = import_with_proxy(&proxy, &files, &format!("{flags} --traefik copy"));
+        assert_eq!(complete.code, 0, "{keys}: {}", complete.notes);
     }
 }
 
@@ -1008,6 +1039,8 @@ fn a_stray_section_of_the_static_file_does_not_pass_for_the_dynamic_file() {
     let services = app("routers.site.rule=Host(`a.test`)");
     for (provider, code) in [
         ("filename: /conf/dynamic.yml", 2),
+        ("filename: /conf/traefik.yml", 2),
+        ("filename: /etc/traefik/traefik.yml", 0),
         ("directory: /conf", 2),
         ("filename: /conf/static.yml", 0),
         ("directory: /etc/traefik/", 0),
