@@ -299,7 +299,12 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
     ),
     (
         LoggedError::FilePermission,
-        &["permission denied", "attempt to write a readonly database"],
+        &[
+            "permission denied",
+            "attempt to write a readonly database",
+            "data directory *has invalid permissions",
+            "data directory *has wrong ownership",
+        ],
     ),
     // Not the C library's text alone, which a web server logs for each page that it lacks.
     (
@@ -375,6 +380,10 @@ mod tests {
             (
                 r#"{"msg": "relation \"orders\" does not exist"}"#,
                 Some(LoggedError::Schema),
+            ),
+            (
+                r#"FATAL:  data directory "/data" has invalid permissions"#,
+                Some(LoggedError::FilePermission),
             ),
             ("<HTTPError 401: 'Unauthorized'>", Some(LoggedError::ApiKey)),
             (r#""GET /account HTTP/1.1" 401 Unauthorized"#, None),
