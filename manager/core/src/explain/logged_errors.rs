@@ -14,7 +14,7 @@ const OPEN_FILES_MIN: i64 = 4096;
 // The remedies that are the same for every service
 const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, and deploy it";
 const FOR_FILE_PERMISSION: &str =
-    "give the service's user access to the file that the log names, as with chown or chmod on its node";
+    "correct the owner or the mode of the file that the log names, with chown or chmod on its node";
 const FOR_ADDRESS_IN_USE: &str =
     "stop the other program that shares its network and has that port, or choose another port";
 const FOR_PRIVILEGED_PORT: &str =
@@ -113,7 +113,8 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
 }
 
 /// Returns a clause. `spec` is the service that has the error, which may be a client of the one that causes it.
-pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
+/// `slot` is that of the task whose log has the error.
+pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
     let name = &spec.name;
     let restart = format!("`shoal service update --force {name}`");
     match error {
@@ -141,7 +142,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
         LoggedError::MissingFile => for_missing_file(spec),
         LoggedError::Unreachable => for_unreachable_server(spec, &restart),
         LoggedError::WrongKeyType => FOR_WRONG_KEY_TYPE.to_owned(),
-        LoggedError::PidFile => for_pid_file(spec),
+        LoggedError::PidFile => for_pid_file(spec, slot),
         LoggedError::ConnectionLimit => format!(
             "restart the client that holds the connections, as with {restart}; then give the clients smaller pools, \
              or raise the database's limit"
@@ -151,7 +152,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
         }
         LoggedError::ClosedConnection => format!("make it connect again with {restart}"),
         LoggedError::DataInUse => for_data_in_use(spec),
-        LoggedError::EmptyLockFile => for_empty_lock_file(spec),
+        LoggedError::EmptyLockFile => for_empty_lock_file(spec, slot),
         LoggedError::Unknown => format!("read `shoal service logs {name}`"),
         LoggedError::SharedMemory => FOR_SHARED_MEMORY.to_owned(),
         LoggedError::FilePermission => FOR_FILE_PERMISSION.to_owned(),
@@ -185,17 +186,18 @@ pub(crate) fn remedy(spec: &ServiceSpec, error: LoggedError) -> String {
 }
 
 /// `shoal service run` uses the volumes of the first replica, which need not be the one that fails.
-fn has_one_replica(spec: &ServiceSpec) -> bool {
+fn is_only_replica(spec: &ServiceSpec, slot: u64) -> bool {
     match spec.mode {
-        ServiceMode::Replicated { replicas } => replicas == 1,
+        // Scaling down may have kept another slot than the first.
+        ServiceMode::Replicated { replicas } => replicas == 1 && slot == 1,
         ServiceMode::ReplicatedJob { total_completions, .. } => total_completions == 1,
         ServiceMode::Global | ServiceMode::GlobalJob => false,
     }
 }
 
-fn for_pid_file(spec: &ServiceSpec) -> String {
+fn for_pid_file(spec: &ServiceSpec, slot: u64) -> String {
     let delete = "if no other task uses the file that the log names, delete it";
-    if !has_one_replica(spec) {
+    if !is_only_replica(spec, slot) {
         return format!("{delete} in the failing task's volume, on its node");
     }
     format!(
@@ -206,10 +208,10 @@ fn for_pid_file(spec: &ServiceSpec) -> String {
 
 /// The command cannot delete the lock of a running server, which is not empty. It uses only what POSIX requires of
 /// `find`.
-fn for_empty_lock_file(spec: &ServiceSpec) -> String {
+fn for_empty_lock_file(spec: &ServiceSpec, slot: u64) -> String {
     let mounts = spec.task.container.mounts.iter().filter(|mount| !mount.read_only);
     let targets: Vec<String> = mounts.map(|mount| shell_word(&mount.target)).collect();
-    if targets.is_empty() || !has_one_replica(spec) {
+    if targets.is_empty() || !is_only_replica(spec, slot) {
         return "delete postmaster.pid in the failing task's data directory, on its node".to_owned();
     }
     format!(
@@ -291,12 +293,15 @@ mod tests {
 
     #[test]
     fn no_command_deletes_the_pid_file_of_another_replica() {
-        for (replicas, has_command) in [(1, true), (2, false)] {
+        for (replicas, slot, has_command) in [(1, 1, true), (2, 1, false), (1, 2, false)] {
             let spec = ServiceSpec {
                 mode: ServiceMode::Replicated { replicas },
                 ..ServiceSpec::default()
             };
-            assert_eq!(remedy(&spec, LoggedError::PidFile).contains("service run"), has_command);
+            assert_eq!(
+                remedy(&spec, slot, LoggedError::PidFile).contains("service run"),
+                has_command
+            );
         }
     }
 }

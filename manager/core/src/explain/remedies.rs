@@ -21,7 +21,7 @@ pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
         return Some(match last_logged_error(task) {
             Some(error) => format!(
                 "{remedy}; for the error in its log, {}",
-                logged_errors::remedy(spec, error)
+                logged_errors::remedy(spec, task.slot, error)
             ),
             None => remedy,
         });

@@ -354,7 +354,7 @@ fn logged_remedy(service: &Service, task: &Task) -> String {
     format!(
         "; the log reports {}, so {}",
         logged_errors::describe(error),
-        logged_errors::remedy(&service.spec, error)
+        logged_errors::remedy(&service.spec, task.slot, error)
     )
 }
 

@@ -52,7 +52,7 @@ pub(super) fn logged_cause(
     };
     let cause = format!("The log of task {} reports {}.", task_name(link.task), describe(error));
     let remedy = if is_about_client(error) {
-        remedy(&site.spec, error)
+        remedy(&site.spec, link.task.slot, error)
     } else {
         own_remedy(check.tables, link, error)
     };
@@ -153,5 +153,5 @@ fn own_remedy(tables: &Tables, link: Link<'_>, error: LoggedError) -> String {
             in_compose_file(spec, "shm_size", SHARED_MEMORY_SIZE)
         );
     }
-    remedy(spec, error)
+    remedy(spec, link.task.slot, error)
 }

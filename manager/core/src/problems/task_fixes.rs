@@ -182,7 +182,7 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
         );
     }
     if let Some(error) = last_logged_error(task) {
-        return format!("{logs} {}", sentence(&logged_errors::remedy(spec, error)));
+        return format!("{logs} {}", sentence(&logged_errors::remedy(spec, task.slot, error)));
     }
     if !was_stopped_by_worker(task) {
         return logs;
