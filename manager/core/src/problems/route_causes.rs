@@ -39,7 +39,6 @@ use crate::limits::{
 };
 use crate::predicates::is_live;
 use crate::store::Tables;
-use crate::volumes::advice::fix_after_repair;
 
 const NOTHING_NEEDED: &str = "If the site works, nothing more is needed.";
 
@@ -427,14 +426,16 @@ fn absent_nearby(check: &Check<'_>, service: &Service, dependencies: &Dependenci
             .tables
             .service_backup_records(other)
             .filter_map(|record| record.rejected);
-        let fix = if restores.any(|restore| restore.until > problem.since) {
-            fix_after_repair(&problem.fix)
-        } else {
-            &problem.fix
-        };
+        // The stored fix may precede the restore, and would then repeat it.
+        if restores.any(|restore| restore.until > problem.since) {
+            return Some((
+                format!("Service {other} of the same stack was down, and has been restored from a backup."),
+                format!("`shoal explain {other}` shows whether it works now."),
+            ));
+        }
         return Some((
             format!("Service {other} of the same stack is down."),
-            format!("If the site needs {other}, repair that first. {fix}"),
+            format!("If the site needs {other}, repair that first. {}", problem.fix),
         ));
     }
     let mut in_stack = dependencies

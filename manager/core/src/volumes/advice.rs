@@ -360,10 +360,11 @@ fn for_damaged_backup(subject: &str, restore: RejectedBackups) -> String {
     )
 }
 
-/// Returns the stored fix of a problem that has been repaired. Its restore would now set good data aside.
+/// Returns the stored fix of a problem that has been repaired. Its restore would now set good data aside, and its
+/// new repository would replace a working one.
 pub(crate) fn fix_after_repair(fix: &str) -> &str {
-    if fix.contains("`shoal backup restore ") {
-        "While it fails, `shoal status` gives the current advice."
+    if fix.contains("`shoal backup restore ") || fix.contains("create an empty repository") {
+        "Do not repeat the earlier repair, which replaces data. A new failure gets new advice."
     } else {
         fix
     }
