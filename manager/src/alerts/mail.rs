@@ -9,7 +9,7 @@ use lettre::message::header::ContentType;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS, Mechanism};
 use lettre::transport::smtp::client::{Certificate, SmtpConnection, TlsParameters};
 use lettre::transport::smtp::commands::Mail;
-use lettre::transport::smtp::extension::{ClientId, MailBodyParameter, MailParameter};
+use lettre::transport::smtp::extension::{ClientId, Extension, MailBodyParameter, MailParameter};
 use lettre::transport::smtp::{Error, SUBMISSION_PORT, SUBMISSIONS_PORT};
 use shoal_manager_core::alerts::{Message, SendError};
 use shoal_proto::model::is_host_name;
@@ -165,15 +165,17 @@ impl Account {
 
     /// Opens a connection, and begins a transaction for `mail`. It blocks.
     pub(super) fn begin(&self, ca_pem: &str, mail: &[u8]) -> Result<SmtpConnection, Error> {
+        let mut server = self.connect(ca_pem)?;
+        // A server that lacks an extension would refuse the option, and with it every recipient.
+        let supports = |extension| server.server_info().supports_feature(extension);
         let mut options = Vec::new();
         let mut mailboxes = self.to.iter().chain([&self.from]);
-        if mailboxes.any(|mailbox| !mailbox.email.to_string().is_ascii()) {
+        if supports(Extension::SmtpUtfEight) && mailboxes.any(|mailbox| !mailbox.email.to_string().is_ascii()) {
             options.push(MailParameter::SmtpUtfEight);
         }
-        if !mail.is_ascii() {
+        if supports(Extension::EightBitMime) && !mail.is_ascii() {
             options.push(MailParameter::Body(MailBodyParameter::EightBitMime));
         }
-        let mut server = self.connect(ca_pem)?;
         server.command(Mail::new(Some(self.from.email.clone()), options))?;
         Ok(server)
     }

@@ -1,6 +1,9 @@
 //! Delivers a mail to each recipient that the server accepts (RFC 5321, 3.3), and reports the others. lettre's own
 //! `send` would not tell which were refused.
 
+use std::error::Error as _;
+use std::io;
+
 use lettre::Address;
 use lettre::transport::smtp::Error;
 use lettre::transport::smtp::client::SmtpConnection;
@@ -10,14 +13,14 @@ use tokio::sync::oneshot;
 
 use super::mail::Account;
 use super::secrets::parse_url;
-use crate::limits::MAIL_QUIT_TIMEOUT;
+use crate::limits::{MAIL_QUIT_TIMEOUT, MAIL_REPLY_TIMEOUT};
 
 /// The reply after which an SMTP server takes no further command.
 const CLOSING_CONNECTION: u16 = 421;
 /// The reply for a full mailbox. For a recipient, it counts as temporary (RFC 5321, 4.5.3.1.10).
 const STORAGE_EXCEEDED: u16 = 552;
-/// The enhanced status code for a full mailbox (RFC 3463), which some servers send with another reply.
-const MAILBOX_FULL: &str = " 5.2.2 ";
+/// How other replies report a full mailbox: with the enhanced status code (RFC 3463), or only in words.
+const MAILBOX_FULL: [&str; 4] = [" 5.2.2 ", "mailbox is full", "mailbox full", "quota"];
 
 /// One mail on its way. Its methods block.
 struct Delivery {
@@ -70,24 +73,40 @@ pub(super) async fn send(message: &Message) -> Result<(), SendError> {
 
 impl Delivery {
     fn run(&self) -> Result<(), SendError> {
-        let server = self.begin().map_err(|error| self.account.describe(&error))?;
+        let server = self.begin().map_err(|error| self.describe(&error))?;
         let error = match self.complete(server, &self.recipients) {
             Ok(refusals) => return self.outcome(&refusals),
             Err(error) => error,
         };
+        let mut message = self.describe(&error);
         // One recipient can fail the whole transaction: a server may hang up on an unknown address, or find a mailbox
         // full only after the data.
         if self.recipients.len() > 1 {
             let refusals = self.send_to_each_alone();
-            if refusals.len() < self.recipients.len() {
-                return self.outcome(&refusals);
+            match self.outcome(&refusals) {
+                Err(failure) if refusals.len() == self.recipients.len() => message = failure.message,
+                outcome => return outcome,
             }
         }
+        let is_final = error.is_permanent() && !is_mailbox_full(&error);
         Err(SendError {
-            message: self.account.describe(&error),
+            message,
             retry_after: None,
-            scope: scope_of(&error),
+            scope: if is_final {
+                FailureScope::Message
+            } else {
+                FailureScope::Unclear
+            },
         })
+    }
+
+    fn describe(&self, error: &Error) -> String {
+        // A socket's timeout has the text of EAGAIN.
+        let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+        if cause.is_some_and(|cause| cause.kind() == io::ErrorKind::WouldBlock) {
+            return format!("no reply within {MAIL_REPLY_TIMEOUT:?}");
+        }
+        self.account.describe(error)
     }
 
     fn begin(&self) -> Result<SmtpConnection, Error> {
@@ -146,7 +165,7 @@ impl Delivery {
         let mut deferred = Vec::new();
         let mut rejection = None;
         for Refusal { address, error } in refusals {
-            let reason = format!("{address} was refused: {}", self.account.describe(error));
+            let reason = format!("{address} was refused: {}", self.describe(error));
             if error.is_permanent() && !is_mailbox_full(error) {
                 rejection = Some(reason.clone());
             } else {
@@ -163,23 +182,13 @@ impl Delivery {
     }
 }
 
-/// Returns what a failed transaction affects.
-fn scope_of(error: &Error) -> FailureScope {
-    if has_code(error, CLOSING_CONNECTION) {
-        FailureScope::Channel
-    } else if error.is_permanent() && !is_mailbox_full(error) {
-        FailureScope::Message
-    } else {
-        FailureScope::Unclear
-    }
-}
-
 fn ends_connection(error: &Error) -> bool {
     error.status().is_none() || has_code(error, CLOSING_CONNECTION)
 }
 
 fn is_mailbox_full(error: &Error) -> bool {
-    has_code(error, STORAGE_EXCEEDED) || error.to_string().contains(MAILBOX_FULL)
+    let reply = error.to_string().to_lowercase();
+    has_code(error, STORAGE_EXCEEDED) || MAILBOX_FULL.iter().any(|phrase| reply.contains(phrase))
 }
 
 fn has_code(error: &Error, expected: u16) -> bool {

@@ -507,11 +507,15 @@ async fn a_refused_recipient_is_named_and_blocks_no_other() {
         "RCPT" if line.contains("eve@") => "450 4.2.0 Greylisted\r\n",
         "RCPT" if line.contains("max@") => "552 Mailbox full\r\n",
         "RCPT" if line.contains("sam@") => "550 5.2.2 Over quota\r\n",
+        "RCPT" if line.contains("tim@") => "550 Mailbox is full\r\n",
+        "RCPT" if !line.is_ascii() => "553 Invalid address\r\n",
+        "MAIL" if line.contains("SMTPUTF8") => "555 Unsupported option\r\n",
         "EHLO" | "MAIL" | "RCPT" | ".\r\n" | "QUIT" => "250 a\r\n",
         "DATA" => "354 a\r\n",
         _ => "",
     };
-    let url = "smtp://HOST?from=a@a.example&to=bob@a.example,ann@a.example,eve@a.example,max@a.example,sam@a.example";
+    let url = "smtp://HOST?from=a@a.example&to=ops@m%C3%BCller.example,bob@a.example,ann@a.example,eve@a.example,\
+               max@a.example,sam@a.example,tim@a.example";
     let (result, received) = converse(url, "220 a\r\n", answer).await;
     assert!(
         received.contains("Subject: ") && !received.contains("EHLO ["),
@@ -520,7 +524,9 @@ async fn a_refused_recipient_is_named_and_blocks_no_other() {
     let error = result.unwrap_err();
     let expected = "bob@a.example was refused: permanent error (550): 5.1.1 No such user";
     assert!(error.message.contains(expected), "{error:?}");
-    let deferred = ["eve", "max", "sam"].map(|name| format!("{name}@a.example")).to_vec();
+    let deferred = ["eve", "max", "sam", "tim"]
+        .map(|name| format!("{name}@a.example"))
+        .to_vec();
     let rejection = Some(expected.to_owned());
     assert_eq!(error.scope, FailureScope::Recipients { deferred, rejection });
 }
