@@ -6,6 +6,7 @@ mod import_files;
 mod logs;
 mod pause;
 mod traefik_files;
+mod traefik_search;
 
 use std::collections::BTreeSet;
 

@@ -35,6 +35,8 @@ pub fn expand(
 pub struct Expansion {
     /// The variables that were used without a value.
     pub unset: BTreeSet<String>,
+    /// The variables that lacked a value where they had a default, or where `+` tested them.
+    pub defaulted: BTreeSet<String>,
     /// How much has been added so far.
     bytes: usize,
 }
@@ -149,6 +151,9 @@ impl Expansion {
         let Some((operator, operand)) = modifier.split_at_checked(1) else {
             return Ok(None);
         };
+        if value.is_none() {
+            self.defaulted.insert(name.to_owned());
+        }
         let result = match (operator, value) {
             ("-" | "?", Some(value)) => value,
             ("-", None) | ("+", Some(_)) => self.operand(operand, variable, is_compose)?,

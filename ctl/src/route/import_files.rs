@@ -8,8 +8,12 @@ use shoal_compose::{map_to_list, texts};
 use shoal_console::error::Error;
 use shoal_traefik::Setup;
 
-use super::traefik_files::{TraefikFiles, parse};
+use super::traefik_files::TraefikFiles;
+use super::traefik_search::{compose_files_in, parse};
 use crate::stack::document::{ASSUMED_VALUE, Deployment, Document, contains_file, is_same_file};
+
+/// Parts of the names of the settings that can restrict a site, in lower case.
+const GUARD_SETTINGS: [&str; 4] = ["middlewares", ".entrypoints=", "tls.options", "host_ip="];
 
 #[derive(Clone, Default)]
 pub(super) struct ImportFiles {
@@ -41,10 +45,16 @@ impl ImportFiles {
         };
         for path in traefik {
             if path.is_dir() {
-                files.traefik.add_directory(path)?;
+                files.traefik.add_directory(path);
                 continue;
             }
             let document = parse(path)?;
+            if document.is_string() {
+                return Err(Error::usage(
+                    format!("{} has only text, as if it were encrypted", path.display()),
+                    "name a decrypted copy",
+                ));
+            }
             if !document["services"].is_object() && document["include"].is_null() {
                 files.traefik.add_file(path, document);
             } else if let Some(index) = files.stack_of(path, &document)? {
@@ -107,20 +117,52 @@ impl ImportFiles {
     pub(super) fn alternatives(&self) -> Result<Vec<Alternative>, Error> {
         let mut alternatives = Vec::new();
         let mut unset = BTreeSet::new();
+        let mut defaulted = BTreeSet::new();
         for index in self.indexes() {
             alternatives.push(self.with_usual_files(index)?);
             alternatives.extend(self.with_later_stack_merged(index)?);
-            unset.extend(self.document(index)?.unset);
+            let document = self.document(index)?;
+            unset.extend(document.unset);
+            defaulted.extend(document.defaulted);
         }
         alternatives.retain(|alternative| alternative.files.stacks != self.stacks);
         alternatives.extend(self.with_local_env_file()?);
         alternatives.extend(self.with_shared_env_files());
-        for name in unset {
+        alternatives.extend(self.with_compose_files_nearby()?);
+        // A default is usually meant to apply, so it is doubted only where another value could be a guard.
+        defaulted.retain(|name| self.assuming(name).has_assumed_guard());
+        for name in unset.union(&defaulted) {
             let warning = format!(
                 "the variable {name} is not set, and its value may change the result: set it as the deployment does."
             );
+            let files = self.assuming(name);
+            alternatives.push(Alternative { files, warning });
+        }
+        Ok(alternatives)
+    }
+
+    fn assuming(&self, variable: &str) -> Self {
+        Self {
+            assumed: Some(variable.to_owned()),
+            ..self.clone()
+        }
+    }
+
+    /// Adds each Compose file that lies with Traefik's files, and has only services that no named stack has.
+    fn with_compose_files_nearby(&self) -> Result<Vec<Alternative>, Error> {
+        let mut stacks = Vec::new();
+        for index in self.indexes() {
+            stacks.push(self.document(index)?.value);
+        }
+        let mut alternatives = Vec::new();
+        for (path, document) in self.traefik.places().iter().flat_map(|place| compose_files_in(place)) {
+            // Without a file, the running services are converted, and they include that stack.
+            if self.stacks[0].is_empty() || stacks.iter().any(|stack| shares_service(stack, &document)) {
+                continue;
+            }
+            let warning = format!("{} would change the result: add it with --traefik.", path.display());
             let mut files = self.clone();
-            files.assumed = Some(name);
+            files.stacks.push(vec![path]);
             alternatives.push(Alternative { files, warning });
         }
         Ok(alternatives)
@@ -182,17 +224,38 @@ impl ImportFiles {
     /// Returns whether the made-up value is in a router's rule. No result would show which routes the real one
     /// overlaps.
     pub(super) fn has_assumed_rule(&self) -> bool {
-        let mut labels = Vec::new();
+        self.assumed_settings().iter().any(|setting| setting.contains(".rule="))
+    }
+
+    /// Returns whether the made-up value is in a setting that can restrict a site, or is the address of a port.
+    fn has_assumed_guard(&self) -> bool {
+        let as_address = format!("{ASSUMED_VALUE}:");
+        self.assumed_settings().iter().any(|setting| {
+            let setting = setting.to_lowercase();
+            let is_address = setting.starts_with(&as_address) && setting.matches(':').count() == 2;
+            is_address || GUARD_SETTINGS.iter().any(|part| setting.contains(part))
+        })
+    }
+
+    /// Returns the labels, arguments, variables and ports that have the made-up value.
+    fn assumed_settings(&self) -> Vec<String> {
+        let mut settings = Vec::new();
         for document in self.indexes().filter_map(|index| self.document(index).ok()) {
             for service in document.value["services"].as_object().into_iter().flat_map(Map::values) {
-                for section in [&service["labels"], &service["deploy"]["labels"]] {
-                    labels.extend(texts(&map_to_list(section.clone())));
+                let labels = [&service["labels"], &service["deploy"]["labels"]];
+                for section in labels.into_iter().chain([&service["command"], &service["environment"]]) {
+                    settings.extend(texts(&map_to_list(section.clone())));
+                }
+                for port in service["ports"].as_array().into_iter().flatten() {
+                    settings.push(
+                        port.as_str()
+                            .map_or_else(|| format!("host_ip={}", port["host_ip"]), str::to_owned),
+                    );
                 }
             }
         }
-        labels
-            .iter()
-            .any(|label| label.contains(".rule=") && label.contains(ASSUMED_VALUE))
+        settings.retain(|setting| setting.contains(ASSUMED_VALUE));
+        settings
     }
 
     fn with_later_stack_merged(&self, index: usize) -> Result<Vec<Alternative>, Error> {
@@ -231,9 +294,13 @@ impl ImportFiles {
 fn may_be_one_stack(one: &Value, other: &Value) -> bool {
     let names = one["name"].as_str().zip(other["name"].as_str());
     let has_other_name = names.is_some_and(|(one, other)| one != other);
+    !has_other_name && shares_service(one, other)
+}
+
+fn shares_service(one: &Value, other: &Value) -> bool {
     let mut keys = one["services"]
         .as_object()
         .into_iter()
         .flat_map(|services| services.keys());
-    !has_other_name && keys.any(|key| !other["services"][key].is_null())
+    keys.any(|key| !other["services"][key].is_null())
 }

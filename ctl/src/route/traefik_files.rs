@@ -1,95 +1,104 @@
 //! Holds Traefik's own files for `shoal route import`, and finds those that Traefik reads but the user has not named.
+//!
+//! Each source of Traefik's configuration must be accounted for. One that is here must be named. One that is elsewhere,
+//! or that cannot be read, needs a *copy* with its name. Where Traefik's mounts are unknown, the sources are guessed
+//! from the files near the named ones.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
 
-use serde_json::{Map, Value};
-use shoal_console::error::Error;
-use shoal_console::input;
+use serde_json::Value;
 use shoal_traefik::{Mount, Setup, Sources};
 
-use crate::failure::CommandError;
-use crate::limits::{SPEC_BYTES_MAX, TRAEFIK_DIRECTORY_DEPTH};
+use super::traefik_search::{
+    as_dynamic_file, entries_below, has_dynamic_configuration, is_configuration, is_hidden, is_yaml, may_be_directory,
+    mentions_dynamic_section, plain_yaml,
+};
 use crate::stack::document::is_same_file;
-
-/// The sections of Traefik's dynamic configuration that can guard a site.
-const DYNAMIC_SECTIONS: [&str; 3] = ["http", "tcp", "tls"];
-/// The extensions of other files that are mounted for Traefik. Any other name, such as a domain, may be a directory's.
-const FILE_EXTENSIONS: [&str; 11] = [
-    "cer", "cert", "crt", "key", "pem", "json", "htpasswd", "txt", "log", "sock", "env",
-];
-/// The extensions of files from which a deployment produces one of Traefik's, as in `tls.yml.j2`.
-const TEMPLATE_EXTENSIONS: [&str; 5] = ["j2", "tmpl", "tpl", "template", "enc"];
 
 #[derive(Clone, Default)]
 pub(super) struct TraefikFiles {
-    /// The files with their contents, and the directories with `Value::Null`, which stands for an empty dynamic file.
-    named: Vec<(PathBuf, Value)>,
+    /// The named files, and those in the named directories, with their contents.
+    files: Vec<(PathBuf, Value)>,
+    directories: Vec<PathBuf>,
 }
 
 impl TraefikFiles {
     pub(super) fn add_file(&mut self, path: &Path, document: Value) {
         if !self.contains(path) {
-            self.named.push((path.to_owned(), document));
+            self.files.push((path.to_owned(), document));
         }
     }
 
-    /// Adds a copy of the file provider's directory, which may also have the static file.
-    pub(super) fn add_directory(&mut self, directory: &Path) -> Result<(), Error> {
-        self.add_file(directory, Value::Null);
-        for path in entries_below(directory, TRAEFIK_DIRECTORY_DEPTH) {
+    /// Adds a copy of the file provider's directory, which may also have the static file. The files that cannot be
+    /// read are left to [`Self::warnings`].
+    pub(super) fn add_directory(&mut self, directory: &Path) {
+        self.directories.push(directory.to_owned());
+        for path in entries_below(directory) {
+            let Some(document) = plain_yaml(&path) else { continue };
             let is_static = path.with_extension("") == directory.join("traefik");
-            if is_yaml(&path) && (is_static || has_dynamic_configuration(&path)) {
-                self.add_file(&path, parse(&path)?);
+            if is_static || document.is_null() || has_dynamic_configuration(&path) {
+                self.add_file(&path, document);
             }
         }
-        Ok(())
     }
 
     pub(super) fn add_to(&self, setup: &mut Setup) {
-        for (path, document) in &self.named {
+        for (path, document) in &self.files {
             setup.add_traefik_file(path, document);
         }
+        // An empty directory says as much as an empty dynamic file.
+        for directory in &self.directories {
+            if entries_below(directory).iter().all(|path| is_hidden(path)) {
+                setup.add_traefik_file(directory, &Value::Null);
+            }
+        }
+    }
+
+    /// Returns the named directories, and those of the named files.
+    pub(super) fn places(&self) -> BTreeSet<PathBuf> {
+        let parents = self.paths().map(|path| path.with_file_name("."));
+        let places = parents.chain(self.directories.iter().cloned());
+        places.filter_map(|place| place.canonicalize().ok()).collect()
     }
 
     /// Returns a warning for each file or directory that Traefik may read, and that was not named.
     pub(super) fn warnings(&self, sources: &Sources) -> BTreeSet<String> {
+        let mut warnings = BTreeSet::new();
         let mut files: Vec<Mount> = sources.files.clone();
         let exists = |mount: &&Mount| mount.source.as_deref().is_some_and(Path::is_file);
         files.extend(sources.possible_files.iter().filter(exists).cloned());
-        let mut directories: Vec<&Path> = self.directories().collect();
-        let mut remote_directories = Vec::new();
+        let mut directories: Vec<&Path> = self.directories.iter().map(PathBuf::as_path).collect();
         for mount in sources.directory.iter().flatten() {
             match mount.source.as_deref() {
                 Some(source) if source.is_dir() => directories.push(source),
                 Some(source) if is_yaml(source) && source.is_file() && !has_dynamic_configuration(source) => {}
                 _ if is_configuration(&mount.target) => files.push(mount.clone()),
                 Some(source) if source.is_file() => {}
-                _ if may_be_directory(&mount.target) => remote_directories.push(mount),
+                _ if may_be_directory(&mount.target) && !self.has_copy_of_directory(mount) => {
+                    let copy = "a copy with that name, or an empty one if it has no configuration,";
+                    warnings.insert(warning_on_remote_source(mount, copy));
+                }
                 Some(_) | None => {}
             }
         }
         for directory in directories {
-            let entries = entries_below(directory, TRAEFIK_DIRECTORY_DEPTH).into_iter();
-            files.extend(entries.filter_map(as_dynamic_file));
+            files.extend(entries_below(directory).into_iter().filter_map(as_dynamic_file));
         }
         if sources.directory.as_ref().is_some_and(Vec::is_empty) {
-            files.extend(self.neighbours().into_iter().filter_map(as_dynamic_file));
+            files.extend(self.neighbours());
         }
-        files.sort();
-        files.dedup();
+        for path in &sources.unmounted_paths {
+            files.extend(self.namesakes_nearby(path));
+        }
+        // The searches can find one file by several paths, and it needs only one copy.
+        let mut seen = BTreeSet::new();
+        files.retain(|file| {
+            let source = file.source.as_ref().and_then(|source| source.canonicalize().ok());
+            seen.insert(source.unwrap_or_else(|| file.target.clone()))
+        });
         let mut copies = self.copies(sources);
-        let mut warnings: BTreeSet<String> = files
-            .iter()
-            .filter_map(|file| self.warning_on_file(file, &mut copies))
-            .collect();
-        for mount in &remote_directories {
-            let is_only_candidate = remote_directories.len() == 1 && self.directories().next().is_some();
-            if !is_only_candidate && !self.has_copy_of_directory(mount) {
-                warnings.insert(warning_on_remote_source(mount, "a copy of that directory"));
-            }
-        }
+        warnings.extend(files.iter().filter_map(|file| self.warning_on_file(file, &mut copies)));
         warnings
     }
 
@@ -103,9 +112,7 @@ impl TraefikFiles {
             let path = path.canonicalize().unwrap_or_default();
             mounted.iter().any(|source| path.starts_with(source))
         };
-        self.paths()
-            .filter(|path| path.is_file() && !is_mounted(path))
-            .collect()
+        self.paths().filter(|path| !is_mounted(path)).collect()
     }
 
     /// Returns `None` if the file was named, or if it can take one of the `copies`.
@@ -114,21 +121,20 @@ impl TraefikFiles {
             let has_copy = take_copy(copies, file);
             return (!has_copy).then(|| warning_on_remote_source(file, "a copy with that name"));
         };
-        let is_usable = is_yaml(&source) || source.is_dir();
-        // The target of a template in a searched directory is the file that it produces.
-        let has_substitute = !is_usable && (self.contains(&file.target) || take_copy(copies, file));
-        if self.contains(&source) || has_substitute {
+        let name = source.display();
+        if source.is_dir() || plain_yaml(&source).is_some() {
+            let is_named = self.contains(&source) || self.directories.iter().any(|named| is_same_file(named, &source));
+            return (!is_named).then(|| format!("{name} may guard these hosts: add it with --traefik."));
+        }
+        // A file without an extension may have been named. So may the file that a template has produced.
+        if self.contains(&source) || self.contains(&file.target) || take_copy(copies, file) {
             return None;
         }
-        let addition = if is_usable {
-            "it".to_owned()
-        } else {
-            let stem = file.target.file_stem().unwrap_or_default();
-            format!("its content in YAML, as {}.yml,", stem.display())
-        };
+        let stem = file.target.file_stem().unwrap_or_default();
         Some(format!(
-            "{} may guard these hosts: add {addition} with --traefik.",
-            source.display()
+            "{name} may guard these hosts: save its content as plain YAML in {}.yml, in a directory that Traefik does \
+             not read, and add that with --traefik.",
+            stem.display()
         ))
     }
 
@@ -140,32 +146,56 @@ impl TraefikFiles {
             .chain([&mount.target])
             .filter_map(|path| path.file_name());
         names.any(|name| {
-            self.directories()
-                .any(|named| named.ends_with(name) || named.join(name).is_dir())
+            let mut directories = self.directories.iter().filter_map(|named| named.canonicalize().ok());
+            directories.any(|named| named.ends_with(name) || named.join(name).is_dir())
         })
     }
 
-    fn directories(&self) -> impl Iterator<Item = &Path> {
-        self.paths().filter(|path| path.is_dir())
-    }
-
-    /// Returns the dynamic files beside or below the named ones, as a guess at a directory whose mounts are unknown.
-    fn neighbours(&self) -> Vec<PathBuf> {
+    /// Returns the dynamic files beside or below the named ones.
+    fn neighbours(&self) -> Vec<Mount> {
         let mut found = Vec::new();
         for path in self.paths().filter(|path| has_dynamic_configuration(path)) {
-            found.extend(entries_below(&path.with_file_name("."), TRAEFIK_DIRECTORY_DEPTH));
+            found.extend(dynamic_files_near(&path.with_file_name(".")));
         }
-        found.retain(|path| has_dynamic_configuration(path));
+        found
+    }
+
+    /// Returns the dynamic files near the named ones that have the name of a file provider's path, or lie in a
+    /// directory with that name.
+    fn namesakes_nearby(&self, provider_path: &Path) -> Vec<Mount> {
+        let Some(name) = provider_path.file_name() else {
+            return Vec::new();
+        };
+        let mut found = Vec::new();
+        for place in self.places() {
+            let has_name = |file: &Mount| {
+                let rest = file.target.strip_prefix(&place);
+                rest.is_ok_and(|rest| rest.iter().any(|part| part == name))
+            };
+            found.extend(dynamic_files_near(&place).filter(has_name));
+        }
         found
     }
 
     fn paths(&self) -> impl Iterator<Item = &Path> {
-        self.named.iter().map(|(path, _)| path.as_path())
+        self.files.iter().map(|(path, _)| path.as_path())
     }
 
     fn contains(&self, path: &Path) -> bool {
         self.paths().any(|named| is_same_file(named, path))
     }
+}
+
+/// Searches a directory that Traefik may not read, so a file counts only if its content suggests so.
+fn dynamic_files_near(directory: &Path) -> impl Iterator<Item = Mount> + use<> {
+    let directory = directory.canonicalize().unwrap_or_default();
+    let mut paths = entries_below(&directory);
+    paths.retain(|path| path.is_file());
+    let files = paths.into_iter().filter_map(as_dynamic_file);
+    files.filter(|file| {
+        let source = file.source.as_deref().unwrap_or(&file.target);
+        source == file.target || mentions_dynamic_section(source)
+    })
 }
 
 /// Removes a copy with the name of the file's source or target, apart from the extension. Returns whether there was one.
@@ -186,89 +216,4 @@ fn warning_on_remote_source(mount: &Mount, copy: &str) -> String {
         "Traefik's {} may guard these hosts, and its source is not here: add {copy} with --traefik.",
         mount.target.display()
     )
-}
-
-/// Returns `None` unless an entry of [`entries_below`] may have or produce dynamic configuration.
-fn as_dynamic_file(path: PathBuf) -> Option<Mount> {
-    let extension = path.extension().unwrap_or_default();
-    let is_template = TEMPLATE_EXTENSIONS.iter().any(|known| extension == *known);
-    let target = if is_template {
-        path.with_extension("")
-    } else {
-        path.clone()
-    };
-    let is_unreadable = is_configuration(&target) && (is_template || !path.exists());
-    let counts = is_unreadable || path.is_dir() || has_dynamic_configuration(&path);
-    counts.then_some(Mount {
-        source: Some(path),
-        target,
-    })
-}
-
-/// Guesses from the name alone.
-fn may_be_directory(path: &Path) -> bool {
-    let is_hidden = path
-        .file_name()
-        .is_some_and(|name| name.to_string_lossy().starts_with('.'));
-    let extension = path.extension().unwrap_or_default();
-    !is_hidden && !FILE_EXTENSIONS.iter().any(|known| extension == *known)
-}
-
-/// Returns the files, and the directories that lie too deep to be searched. It follows no links to directories.
-fn entries_below(directory: &Path, depth: usize) -> BTreeSet<PathBuf> {
-    let mut entries = BTreeSet::new();
-    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-        let path = entry.path();
-        if entry.file_name() == ".git" {
-            continue;
-        }
-        if depth > 0 && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            entries.extend(entries_below(&path, depth - 1));
-        } else {
-            entries.insert(path);
-        }
-    }
-    entries
-}
-
-fn is_yaml(path: &Path) -> bool {
-    let extension = path.extension().unwrap_or_default();
-    extension.eq_ignore_ascii_case("yml") || extension.eq_ignore_ascii_case("yaml")
-}
-
-/// Returns whether the file provider reads a file with this name.
-fn is_configuration(path: &Path) -> bool {
-    is_yaml(path) || path.extension().unwrap_or_default().eq_ignore_ascii_case("toml")
-}
-
-fn has_dynamic_configuration(path: &Path) -> bool {
-    if !is_configuration(path) || !path.is_file() {
-        return false;
-    }
-    if let Ok(document) = parse(path) {
-        let mut keys = document.as_object().into_iter().flat_map(Map::keys);
-        return keys.any(|key| DYNAMIC_SECTIONS.contains(&key.to_lowercase().as_str()));
-    }
-    // It is in TOML, has templates, or cannot be read.
-    let Ok(text) = input::read_text(path, SPEC_BYTES_MAX) else {
-        return true;
-    };
-    let mut lines = text.lines().map(|line| line.trim_start_matches([' ', '\t', '[']));
-    lines.any(|line| DYNAMIC_SECTIONS.iter().any(|section| line.starts_with(section)))
-}
-
-/// Reads a Compose file or a file of Traefik's, without replacing variables.
-pub(super) fn parse(path: &Path) -> Result<Value, Error> {
-    if path.extension().is_some_and(|extension| extension == "toml") {
-        return Err(Error::usage(
-            format!("{} is in TOML", path.display()),
-            "convert it to YAML",
-        ));
-    }
-    let text = input::read_text(path, SPEC_BYTES_MAX)?;
-    let document = shoal_compose::parse(&text).map_err(|source| CommandError::Stack {
-        path: path.to_owned(),
-        source,
-    })?;
-    Ok(document)
 }

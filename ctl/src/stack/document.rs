@@ -23,6 +23,8 @@ pub(crate) struct Document {
     pub(crate) env_files: Vec<PathBuf>,
     /// The variables that have neither a value nor a default.
     pub(crate) unset: BTreeSet<String>,
+    /// The other unset variables: those with a default, and those that `environment` only passes on.
+    pub(crate) defaulted: BTreeSet<String>,
 }
 
 /// What Compose would read if the user named no file.
@@ -58,12 +60,16 @@ impl Document {
         }
         let mut value = reader.merged(files, &directory, Some(&variables))?;
         reader.read_service_files(&mut value, &directory)?;
+        let mut defaulted = reader.defaulted().clone();
         for (_, service) in compose::services(&mut value) {
+            defaulted.extend(bare_variables(service));
             pass_on_variables(service, &variables);
             inline_env_files(&mut reader, service, &directory, &variables);
         }
+        defaulted.retain(|name| !variables.contains_key(name));
         Ok(Self {
             value,
+            defaulted,
             directory,
             env_files: flags.env_file,
             unset: reader.unset,
@@ -76,10 +82,16 @@ impl Document {
     }
 }
 
+/// Returns the entries of `environment` that are only a name.
+fn bare_variables(service: &Value) -> Vec<String> {
+    let mut entries = compose::texts(&compose::map_to_list(service["environment"].clone()));
+    entries.retain(|entry| !entry.contains('='));
+    entries
+}
+
 /// Gives each entry of `environment` that is only a name the value of that variable.
 fn pass_on_variables(service: &mut Value, variables: &Variables) {
-    let entries = compose::texts(&compose::map_to_list(service["environment"].clone()));
-    let values: Variables = entries
+    let values: Variables = bare_variables(service)
         .into_iter()
         .filter_map(|name| Some((name.clone(), variables.get(&name)?.clone())))
         .collect();
@@ -88,7 +100,8 @@ fn pass_on_variables(service: &mut Value, variables: &Variables) {
     }
 }
 
-/// A checkout often lacks the files with passwords, so the caller decides whether one that cannot be read matters.
+/// A checkout often lacks the files with passwords, so the caller decides whether one that cannot be read matters. That
+/// includes an optional one.
 fn inline_env_files(reader: &mut Reader, service: &mut Value, directory: &Path, variables: &Variables) {
     let entries = match compose::take(service, "env_file") {
         Value::Null => return,
@@ -100,9 +113,6 @@ fn inline_env_files(reader: &mut Reader, service: &mut Value, directory: &Path, 
     for entry in entries {
         let path = entry.as_str().or(entry["path"].as_str()).unwrap_or_default();
         let file = base(directory).resolve(path);
-        if entry["required"] == false && !file.exists() {
-            continue;
-        }
         let look_up = |name: &str| variables.get(name).cloned();
         if reader.env_file(&file, &mut from_files, &look_up).is_err() {
             unread.push(path.to_owned());

@@ -151,6 +151,11 @@ impl Reader {
         Ok((document, tags))
     }
 
+    /// Returns the variables whose defaults were used.
+    pub(super) fn defaulted(&self) -> &BTreeSet<String> {
+        &self.expansion.defaulted
+    }
+
     fn report_unset(&mut self) {
         for name in std::mem::take(&mut self.expansion.unset) {
             if self.unset.insert(name.clone()) {

@@ -887,14 +887,24 @@ const WEB_ENTRY_POINT: &str = "entryPoints: {web: {address: ':80'}}\nproviders: 
 
 #[test]
 fn a_copy_must_stand_in_for_a_source_that_is_elsewhere() {
-    let files = [("copy/tls.yml", "tls: {}"), ("edge/tls.yml.tmpl", "tls: {}")];
+    let files = [
+        ("copy/tls.yml", "tls: {}"),
+        ("edge/tls.yml.tmpl", "tls: {}"),
+        ("edge/vault/tls.yml", "$ANSIBLE_VAULT;1.1;AES256\n6231"),
+        ("edge/templates/tls.yml", "tls:\n  options: {{ env \"OPTIONS\" }} x"),
+        ("dirs/conf/a.yml", "tls: {}"),
+        ("dirs/conf.d/a.yml", "tls: {}"),
+        ("dirs/shop.test/a.yml", "tls: {}"),
+    ];
     for (mount, copy) in [
         ("configs: [{source: tls, target: /conf/tls.yml}]", "copy/tls.yml"),
         ("volumes: ['./tls.yml.tmpl:/conf/tls.yml']", "copy/tls.yml"),
         ("volumes: ['./ignored/tls.yml:/conf/10.yml']", "copy/tls.yml"),
-        ("volumes: ['/only/on/the/server:/conf']", "copy"),
-        ("volumes: ['rules:/conf/conf.d']", "copy"),
-        ("volumes: ['/only/on/the/server:/conf/shop.test']", "copy"),
+        ("volumes: ['/only/on/the/server:/conf']", "dirs/conf"),
+        ("volumes: ['rules:/conf/conf.d']", "dirs/conf.d"),
+        ("volumes: ['/only/on/the/server:/conf/shop.test']", "dirs/shop.test"),
+        ("volumes: ['./vault:/conf']", "copy/tls.yml"),
+        ("volumes: ['./templates:/conf']", "copy/tls.yml"),
     ] {
         let proxy = format!("{WITH_DIRECTORY}, {mount}");
         let outcome = import_with_proxy(&proxy, &files, "--traefik dynamic.yml");
@@ -919,6 +929,7 @@ fn only_a_copy_with_the_right_name_stands_in_for_one_of_several_sources() {
             "'/remote/a:/conf/a', '/remote/b:/conf/b'",
             "--traefik copy/a",
         ),
+        (WITH_DIRECTORY, "'/remote/a:/conf'", "--traefik copy/b"),
         (&with_file, "'/remote/prod.yml:/conf.yml'", "--traefik dynamic.yml"),
         (
             without_arguments,
@@ -952,7 +963,7 @@ fn a_file_stands_in_for_only_one_source() {
 
 #[test]
 fn an_image_or_another_container_may_add_dynamic_files() {
-    let files = [("edge/tls.yml", "tls: {}"), ("copy/rules.yml", "tls: {}")];
+    let files = [("edge/tls.yml", "tls: {}"), ("conf/rules.yml", "tls: {}")];
     let flags = "--entrypoint web=80 --traefik edge/tls.yml";
     for (keys, code) in [
         ("build: .", 2),
@@ -963,7 +974,7 @@ fn an_image_or_another_container_may_add_dynamic_files() {
         let proxy = WITH_DIRECTORY.replace("image: traefik", keys) + ", volumes: ['./tls.yml:/conf/tls.yml']";
         let outcome = import_with_proxy(&proxy, &files, flags);
         assert_eq!(outcome.code, code, "{keys}: {}", outcome.notes);
-        let complete = import_with_proxy(&proxy, &files, &format!("{flags} --traefik copy"));
+        let complete = import_with_proxy(&proxy, &files, &format!("{flags} --traefik conf"));
         assert_eq!(complete.code, 0, "{keys}: {}", complete.notes);
     }
 }
@@ -977,6 +988,8 @@ fn a_mounted_directory_is_searched_as_traefik_does() {
         ("edge/conf/b.toml", "  [tls.options]", 2),
         ("edge/conf/1/2/3/4/b.yml", "tls: {}", 2),
         ("edge/conf/b.yml.j2", "{{ options }}", 2),
+        ("edge/conf/b.yml.gpg", "secret", 2),
+        ("edge/conf/b.yml.bak", "tls: {}", 0),
         ("edge/conf/a.yml.j2", "{{ options }}", 0),
         ("edge/conf/b.yml", "# Nothing yet", 0),
         ("edge/unmounted.yml", "tls: {}", 0),
@@ -1017,6 +1030,71 @@ fn an_unnamed_override_or_static_file_is_reported() {
     let built = "build: ., ports: ['80:80'], command: '--entrypoints.web.address=:80 --providers.swarm'";
     assert_eq!(import_with_proxy(built, &[], "").code, 2);
     assert_eq!(import_with_proxy(built, &[], "--entrypoint web=80").code, 0);
+}
+
+#[test]
+fn an_unnamed_file_near_traefiks_own_is_reported_if_it_matters() {
+    let stack = json!({"services": app("routers.site.rule=Host(`a.test`)")}).to_string();
+    let proxy = |port: &str| format!("services: {{proxy: {{image: traefik, ports: ['{port}']}}}}");
+    let (private, public) = (proxy("10.0.0.5:80:80"), proxy("80:80"));
+    for (provider, (name, content), code) in [
+        ("filename: /rules.yml", ("edge/compose.yml", private.as_str()), 2),
+        ("filename: /rules.yml", ("edge/compose.yml", &public), 0),
+        ("filename: /config.yml", ("edge/config.yml", "tls: {}"), 2),
+        ("filename: /rules.yml", ("edge/config.yml", "tls: {}"), 0),
+        ("directory: /dyn", ("edge/dyn/tls/a.yml", "tls: {}"), 2),
+        ("directory: /dyn", ("edge/dyn/http/a.yml.j2", "tls: {{ a }}"), 2),
+    ] {
+        let statics = WEB_ENTRY_POINT.replace("swarm: {}", &format!("swarm: {{}}, file: {{{provider}}}"));
+        let files = [
+            ("stack.yml", stack.as_str()),
+            ("edge/traefik.yml", &statics),
+            ("edge/dyn/http/rules.yml", DYNAMIC),
+            (name, content),
+        ];
+        let flags = "--traefik edge/traefik.yml --traefik edge/dyn/http/rules.yml";
+        let outcome = run_with_files(&files, &format!("stack.yml {flags}"));
+        assert_eq!(outcome.code, code, "{provider}, {name}: {}", outcome.notes);
+        assert_eq!(outcome.notes.contains(name), code == 2, "{}", outcome.notes);
+    }
+}
+
+#[test]
+fn a_directory_without_dynamic_files_stands_in_for_none_unless_it_is_empty() {
+    let stack = json!({"services": app("routers.site.rule=Host(`a.test`)")}).to_string();
+    let statics = WEB_ENTRY_POINT.replace("swarm: {}", "swarm: {}, file: {directory: /dyn}");
+    let files = [
+        ("stack.yml", stack.as_str()),
+        ("edge/traefik.yml", &statics),
+        ("empty/.gitkeep", ""),
+    ];
+    assert_eq!(run_with_files(&files, "stack.yml --traefik edge").code, 2);
+    assert_eq!(
+        run_with_files(&files, "stack.yml --traefik edge --traefik empty").code,
+        0
+    );
+}
+
+#[test]
+fn a_default_is_doubted_only_where_another_value_could_be_a_guard() {
+    let proxy = "image: traefik, command: '--entrypoints.web.address=:80 --providers.swarm'";
+    for (keys, code) in [
+        ("ports: ['${ADDRESS:-0.0.0.0}:80:80']", 2),
+        ("ports: ['${PORT:-80}:80']", 0),
+        (
+            "ports: ['80:80'], environment: [TRAEFIK_ENTRYPOINTS_WEB_HTTP_MIDDLEWARES]",
+            2,
+        ),
+        ("ports: ['80:80'], environment: [DNS_TOKEN]", 0),
+    ] {
+        let outcome = import_with_proxy(&format!("{proxy}, {keys}"), &[], "");
+        assert_eq!(outcome.code, code, "{keys}: {}", outcome.notes);
+    }
+    let guarded = "routers.site.rule=Host(`a.test`)
+                   routers.site.middlewares=office
+                   middlewares.office.ipallowlist.sourcerange=${OFFICE:-0.0.0.0/0}";
+    assert!(import(guarded).notes.contains("OFFICE is not set"));
+    assert_eq!(import("routers.site.rule=Host(`${DOMAIN:-a.test}`)").code, 0);
 }
 
 #[test]

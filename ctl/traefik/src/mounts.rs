@@ -9,7 +9,7 @@ use shoal_compose::Base;
 const SECRETS_DIRECTORY: &str = "/run/secrets";
 
 /// A bind mount, volume, config or secret, or a part of one.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug)]
 pub struct Mount {
     /// The path that a Compose file gives, which may exist only on a server. A running service has none.
     pub source: Option<PathBuf>,

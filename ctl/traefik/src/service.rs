@@ -40,7 +40,8 @@ pub(crate) struct Service {
     published: Vec<PublishedPort>,
     exposed: Vec<String>,
     mounts: Vec<Mount>,
-    /// It has `build` or `volumes_from`, whose files the Compose file does not show.
+    /// It has `build` or `volumes_from`, whose files the Compose file does not show, or `working_dir`, which changes
+    /// where Traefik looks for them.
     has_unlisted_files: bool,
 }
 
@@ -71,7 +72,9 @@ impl Service {
                 .map(|entry| entry.trim_end_matches("/tcp").to_owned())
                 .collect(),
             mounts: Mount::from_file(document, service, base),
-            has_unlisted_files: !service["build"].is_null() || !service["volumes_from"].is_null(),
+            has_unlisted_files: ["build", "volumes_from", "working_dir"]
+                .iter()
+                .any(|key| !service[key].is_null()),
         }
     }
 
@@ -92,6 +95,7 @@ impl Service {
             .any(|network| network.target == "host");
         let network_mode = if is_on_host_network { "host" } else { "" };
         let mounts = Mount::from_spec(&container);
+        let has_unlisted_files = !container.dir.is_empty();
         Self {
             key: key.to_owned(),
             name: spec.name.clone(),
@@ -108,7 +112,7 @@ impl Service {
                 .flat_map(|network| network.aliases.clone())
                 .collect(),
             mounts,
-            has_unlisted_files: false,
+            has_unlisted_files,
             network_mode: network_mode.to_owned(),
             published: ports.filter_map(PublishedPort::from_spec).collect(),
             exposed: Vec::new(),
@@ -205,7 +209,11 @@ impl Service {
 
     /// Returns whether its image or a mounted directory may have a static file that the Compose file does not show.
     pub(crate) fn may_hide_static_file(&self) -> bool {
-        self.has_unlisted_files || self.mounts_static_directory()
+        let has_other_directory = self
+            .environment
+            .iter()
+            .any(|entry| entry.starts_with("XDG_CONFIG_HOME="));
+        self.has_unlisted_files || has_other_directory || self.mounts_static_directory()
     }
 
     fn mounts_static_directory(&self) -> bool {

@@ -1,6 +1,6 @@
 //! Collects the inputs of one conversion, and carries it out.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value, json};
 use shoal_api::types::ServiceSpec;
@@ -49,6 +49,8 @@ pub struct Sources {
     pub possible_files: Vec<Mount>,
     /// What is mounted in the file provider's directory. It is `None` if Traefik reads no directory.
     pub directory: Option<Vec<Mount>>,
+    /// The file provider's file or directory, if nothing is known to be mounted there.
+    pub unmounted_paths: Vec<PathBuf>,
 }
 
 /// What became of one router.
@@ -158,8 +160,15 @@ impl Setup {
         let mut files = sources_at("providers.file.filename");
         files.extend(self.config.traefik_services().flat_map(Service::static_files));
         let reads_directory = self.config.has_static_key("providers.file.directory");
+        let mut unmounted_paths = Vec::new();
+        for key in ["providers.file.filename", "providers.file.directory"] {
+            if sources_at(key).is_empty() {
+                unmounted_paths.extend(list(self.config.statics.get(key)).into_iter().map(PathBuf::from));
+            }
+        }
         Sources {
             files,
+            unmounted_paths,
             possible_files: self
                 .config
                 .traefik_services()
