@@ -6,6 +6,7 @@
 
 mod account;
 mod cloudflare;
+pub(crate) mod domains;
 mod hook;
 mod http;
 pub(crate) mod lookup;

@@ -57,6 +57,8 @@ pub(crate) struct Driver {
     pub(crate) floating_command: watch::Sender<WantedRun>,
     /// The update of the DNS address records that the control plane is waiting for.
     pub(crate) address_records: watch::Sender<WantedRun>,
+    /// For the results of other work in the background.
+    pub(crate) mailbox: Mailbox,
     pub(crate) inbox: Inbox,
     pub(crate) events: mpsc::Receiver<PeerEvent>,
     pub(crate) view: watch::Sender<View>,
@@ -392,6 +394,7 @@ impl Driver {
                 self.address_records
                     .send_replace(Some((started, Work::Records(records))));
             }
+            Output::LookUpDomains(domains) => self.look_up(domains),
             Output::CloseSession { session, reason, .. } => self.state.sessions.close(session, reason),
             Output::Leadership(leadership) => {
                 tracing::info!(?leadership, "leadership changed");
@@ -412,6 +415,15 @@ impl Driver {
             Output::Changed(changes) => self.publish(changes),
         }
         Ok(())
+    }
+
+    fn look_up(&self, domains: Vec<String>) {
+        let mailbox = self.mailbox.clone();
+        shoal_spawn::spawn(async move {
+            let answers = crate::dns::domains::look_up(domains).await;
+            // Fails only if the driver has exited.
+            let _ = mailbox.send(Message::Inputs(vec![answers])).await;
+        });
     }
 
     /// Queues an event for a worker's session. If the session is gone, the control plane is told so.

@@ -286,6 +286,9 @@ pub(crate) const DNS_CHANGE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The size of a DNS provider's response. It holds a page of Cloudflare's records.
 pub(crate) const DNS_API_RESPONSE_BYTES_MAX: usize = 512 << 10;
 
+/// The time for the lookup of a probed domain. It ends before the control plane asks for the next ones.
+pub(crate) const DOMAIN_LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// The CNAMEs that are followed from a challenge's name. A longer chain is probably a loop.
 pub(crate) const CNAME_CHAIN_MAX: usize = 8;
 

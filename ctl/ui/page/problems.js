@@ -80,7 +80,7 @@ export function problemStatus(problem) {
  * @param {Problem} problem
  */
 export function isEvent({ Rule }) {
-  return ['release', 'failover', 'node_address_changed'].includes(Rule);
+  return ['release', 'failover', 'node_address_changed', 'domain_address_changed'].includes(Rule);
 }
 
 /**

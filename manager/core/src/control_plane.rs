@@ -177,6 +177,7 @@ impl ControlPlane {
         self.outputs.extend(leader_state.poll_driver_requests(&self.tables));
         self.outputs.extend(leader_state.poll_floating_command(&self.tables));
         self.outputs.extend(leader_state.poll_address_records(&self.tables));
+        self.outputs.extend(leader_state.poll_domain_lookups());
         self.outputs.extend(leader_state.poll_barriers(&self.tables));
         self.outputs.extend(leader_state.poll_verifications(&self.tables));
         if leader_state.take_dry_runs_due() {

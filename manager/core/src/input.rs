@@ -235,6 +235,8 @@ pub enum Input {
         started: Timestamp,
         result: Result<(), String>,
     },
+    /// The result of [`crate::Output::LookUpDomains`]. A domain is missing if no name server has answered for it.
+    DomainsLookedUp(BTreeMap<String, BTreeSet<IpAddr>>),
     /// A worker's stream has ended.
     SessionClosed { node: NodeId, session: SessionId },
 }

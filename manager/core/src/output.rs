@@ -88,6 +88,8 @@ pub enum Output {
         started: Timestamp,
         records: AddressRecords,
     },
+    /// Ask DNS for the addresses of these domains in the background, and feed [`crate::Input::DomainsLookedUp`] back.
+    LookUpDomains(Vec<String>),
     /// The leader has changed.
     Leadership(Leadership),
     /// The managers or their addresses have changed. Lists all of them, including this one.

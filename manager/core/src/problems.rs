@@ -11,6 +11,7 @@ pub(crate) mod controller;
 mod data;
 mod dependencies;
 mod disks;
+mod domains;
 mod error_remedies;
 mod events;
 mod excuses;

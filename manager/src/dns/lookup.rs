@@ -3,6 +3,7 @@
 //! A resolver is asked about a challenge's name only if the zone's servers cannot be reached. It would cache that the
 //! name does not exist (RFC 2308), and a private CA that shares the resolver would then not see the new record.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use hickory_proto::op::{Message, Query, ResponseCode};
@@ -93,16 +94,28 @@ impl Servers {
         if let Some(resolver) = provider.resolver {
             return Ok(Self(vec![resolver]));
         }
-        let text = tokio::fs::read_to_string("/etc/resolv.conf").await.unwrap_or_default();
-        let found: Vec<SocketAddr> = text
-            .lines()
-            .filter_map(parse_nameserver_line)
-            .map(|address| (address, PORT).into())
-            .collect();
-        if found.is_empty() {
+        let found = Self::of_host().await;
+        if found.0.is_empty() {
             return Err("/etc/resolv.conf has no name server: set DNS_RESOLVER in the provider's secret".into());
         }
-        Ok(Self(found))
+        Ok(found)
+    }
+
+    pub(super) async fn of_host() -> Self {
+        let text = tokio::fs::read_to_string("/etc/resolv.conf").await.unwrap_or_default();
+        let addresses = text.lines().filter_map(parse_nameserver_line);
+        Self(addresses.map(|address| (address, PORT).into()).collect())
+    }
+
+    /// Returns the addresses that these resolvers give for a name, through any CNAMEs. They are empty if it has none.
+    pub(super) async fn addresses(&self, name: &str) -> Outcome<BTreeSet<IpAddr>> {
+        let name = absolute(name)?;
+        let mut addresses = BTreeSet::new();
+        for kind in [RecordType::A, RecordType::AAAA] {
+            let response = self.response(&name, kind).await?;
+            addresses.extend(response.answers.iter().filter_map(|record| record.data.ip_addr()));
+        }
+        Ok(addresses)
     }
 
     /// Returns the closest enclosing name that has an SOA record.
@@ -138,9 +151,21 @@ impl Servers {
         self.ask(name, kind).await
     }
 
-    /// Returns the name's records of one type, from the first server that answers. Records that a CNAME leads to are
-    /// left out.
+    /// Returns the name's records of one type. Records that a CNAME leads to are left out.
     async fn ask(&self, name: &Name, kind: RecordType) -> Outcome<Vec<RData>> {
+        let mut response = self.response(name, kind).await?;
+        // A zone's server returns the NS records of a delegation in the authority section.
+        if kind == RecordType::NS && response.answers.is_empty() {
+            response.answers = std::mem::take(&mut response.authorities);
+        }
+        response
+            .answers
+            .retain(|record| record.name == *name && record.record_type() == kind);
+        Ok(response.answers.into_iter().map(|record| record.data).collect())
+    }
+
+    /// Returns the response of the first server that answers.
+    async fn response(&self, name: &Name, kind: RecordType) -> Outcome<Message> {
         let mut request = Message::query();
         request.metadata.recursion_desired = true;
         request.add_query(Query::query(name.clone(), kind));
@@ -148,16 +173,7 @@ impl Servers {
         let mut problem = "it has no address".to_owned();
         for server in &self.0 {
             let reason = match timeout(DNS_QUERY_TIMEOUT, query(*server, &request)).await {
-                Ok(Ok(mut response)) => {
-                    // A zone's server returns the NS records of a delegation in the authority section.
-                    if kind == RecordType::NS && response.answers.is_empty() {
-                        response.answers = std::mem::take(&mut response.authorities);
-                    }
-                    response
-                        .answers
-                        .retain(|record| record.name == *name && record.record_type() == kind);
-                    return Ok(response.answers.into_iter().map(|record| record.data).collect());
-                }
+                Ok(Ok(response)) => return Ok(response),
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "timed out".to_owned(),
             };

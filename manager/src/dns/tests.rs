@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use hickory_proto::op::{Message, OpCode};
+use hickory_proto::op::{Message, OpCode, ResponseCode};
 use hickory_proto::rr::rdata::CNAME;
 use hickory_proto::rr::{RData, Record};
 use serde_json::{Value, json};
@@ -220,4 +220,31 @@ async fn cnames_are_followed_to_their_end_and_a_loop_is_an_error() {
             .to_string()
             .contains("more than 8")
     );
+}
+
+#[tokio::test]
+async fn a_failing_name_server_does_not_mean_that_a_name_has_no_address() {
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let servers = lookup::Servers(vec![socket.local_addr().unwrap()]);
+    let address = std::net::Ipv4Addr::new(192, 0, 2, 1);
+    tokio::spawn(async move {
+        loop {
+            let mut buffer = [0; 512];
+            let (length, client) = socket.recv_from(&mut buffer).await.unwrap();
+            let request = Message::from_vec(&buffer[..length]).unwrap();
+            let mut response = Message::response(request.id, OpCode::Query);
+            match request.queries[0].name().to_string().as_str() {
+                "alias.test." => {
+                    let target = absolute("target.test").unwrap();
+                    response.add_answer(Record::from_rdata(target, 60, RData::A(address.into())));
+                }
+                "gone.test." => response.metadata.response_code = ResponseCode::NXDomain,
+                _ => response.metadata.response_code = ResponseCode::ServFail,
+            }
+            socket.send_to(&response.to_vec().unwrap(), client).await.unwrap();
+        }
+    });
+    assert_eq!(servers.addresses("alias.test").await.unwrap(), [address.into()].into());
+    assert!(servers.addresses("gone.test").await.unwrap().is_empty());
+    assert!(servers.addresses("broken.test").await.is_err());
 }

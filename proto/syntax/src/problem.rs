@@ -56,6 +56,8 @@ pub enum Rule {
     Failover,
     /// A node that serves routes has another address.
     NodeAddressChanged,
+    /// DNS no longer sends the visitors of a probed domain to the swarm.
+    DomainAddressChanged,
     /// A rule of a newer release.
     #[default]
     #[serde(other)]
@@ -67,7 +69,10 @@ impl Rule {
     /// its end is not announced.
     #[must_use]
     pub fn is_event(self) -> bool {
-        matches!(self, Self::Release | Self::Failover | Self::NodeAddressChanged)
+        matches!(
+            self,
+            Self::Release | Self::Failover | Self::NodeAddressChanged | Self::DomainAddressChanged
+        )
     }
 }
 

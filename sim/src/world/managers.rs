@@ -297,7 +297,7 @@ impl<S: Scenario> World<S> {
                 };
                 self.feed_manager(host, Input::DriverAnswered { id: request.id, answer });
             }
-            Output::RunFloatingCommand { .. } | Output::PublishAddresses { .. } => {}
+            Output::RunFloatingCommand { .. } | Output::PublishAddresses { .. } | Output::LookUpDomains(_) => {}
             Output::CloseSession { session, reason, .. } => self.close_session(host, session, reason),
             Output::Leadership(leadership) => self.set_leadership(host, leadership),
             Output::Members(members) => {

@@ -67,6 +67,11 @@ impl ControlPlane {
                     leader_state.on_publishing_end(started, result);
                 }
             }
+            Input::DomainsLookedUp(answers) => {
+                if let Some(leader_state) = &mut self.leader {
+                    leader_state.on_domains(answers);
+                }
+            }
             Input::MemberAddress(member) => {
                 if let Some(leader_state) = &mut self.leader {
                     leader_state.member_address(member);

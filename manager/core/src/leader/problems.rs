@@ -3,6 +3,9 @@
 //! Besides the store, its inputs are the workers' health reports and the *survival* analysis, which simulates the loss
 //! of each node.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
 use shoal_proto::model::{Availability, HealthReport, Node, NodeId, NodeState};
 
 use super::{LeaderState, LeadershipLost, sanitize};
@@ -23,6 +26,18 @@ impl LeaderState {
             self.problems.on_report(node, Some(report));
         }
         rejection
+    }
+
+    pub(crate) fn poll_domain_lookups(&mut self) -> Option<Output> {
+        let domains = self.problems.take_due_domains(self.pending_state.tables(), self.now);
+        (!domains.is_empty()).then_some(Output::LookUpDomains(domains))
+    }
+
+    pub(crate) fn on_domains(&mut self, answers: BTreeMap<String, BTreeSet<IpAddr>>) {
+        for (name, addresses) in answers {
+            self.problems
+                .on_domain(self.pending_state.tables(), &name, addresses, self.now);
+        }
     }
 
     /// Records the events that the last changes have caused. Once per tick, it also reconciles the nodes' maintenance

@@ -33,6 +33,13 @@ pub(crate) const PROBLEM_TAKEOVER: Duration = Duration::from_secs(15);
 /// How long a node may be away after it has announced a shutdown or a restart. Servers can take minutes to boot.
 pub(crate) const PLANNED_ABSENCE: Duration = Duration::from_mins(15);
 
+/// How often a probed domain is looked up in DNS. That is about the lifetime of a record in a resolver's cache.
+pub(crate) const DOMAIN_LOOKUP_INTERVAL: Duration = Duration::from_mins(5);
+
+/// The leader looks up at most this many domains in each period, so that a resolver does not limit it.
+pub(crate) const DOMAIN_LOOKUPS_MAX: usize = 100;
+pub(crate) const DOMAIN_LOOKUP_PERIOD: Duration = Duration::from_secs(30);
+
 /// How long errors stay in a route's rate after their cause has ended. The nodes report those of the last three minutes.
 pub(crate) const ERROR_RATE_LINGERS: Duration = Duration::from_mins(4);
 

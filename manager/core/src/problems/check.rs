@@ -107,7 +107,7 @@ fn defaults(rule: Rule) -> RuleDefaults {
         Rule::RouteCertificateExpiring => (Critical, 5),
         Rule::CrashLoop | Rule::JobFailed | Rule::ReleaseFailed | Rule::UpdateStuck | Rule::Failover => (Warning, 0),
         Rule::OutOfMemory | Rule::MaintenanceAbandoned | Rule::RoutePortClosed => (Warning, 1),
-        Rule::DrillFailed | Rule::NodeAddressChanged => (Warning, 0),
+        Rule::DrillFailed | Rule::NodeAddressChanged | Rule::DomainAddressChanged => (Warning, 0),
         Rule::UpdatePaused => (Warning, 2),
         Rule::QuorumAtRisk | Rule::NodeFault | Rule::TasksPending | Rule::MemoryNearLimit => (Warning, 5),
         Rule::RouteErrors | Rule::RouteSlow | Rule::ChannelFailing => (Warning, 5),

@@ -5,6 +5,7 @@
 //! Records are written only between batches, so that causes and effects are seen together.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
@@ -14,6 +15,7 @@ use shoal_proto::model::{
 };
 
 use super::check::{Check, Key, Maintenance, MaintenancePhase, Observations, Subject};
+use super::domains::Domains;
 use super::tracker::{self, Tracker};
 use super::{data, events, nodes, releases, routes, services, swarm, views, waits, workloads};
 use crate::access;
@@ -51,6 +53,7 @@ pub(crate) struct Controller {
     slow_pass_at: Timestamp,
     /// The releases and failovers that have completed and have no record yet.
     events: Vec<events::Event>,
+    domains: Domains,
     /// When the loss of each node should be simulated again.
     pub(crate) survival_at: Option<Timestamp>,
     /// The services whose tasks' activity the nodes should report. It is set after each batch, for the dispatcher.
@@ -94,6 +97,7 @@ impl Controller {
             batch_at: now,
             slow_pass_at: now,
             events: Vec::new(),
+            domains: Domains::default(),
             survival_at: Some(now + SURVIVAL_DELAY),
             services_to_observe: None,
         }
@@ -285,6 +289,20 @@ impl Controller {
             }
             self.observed.floating = status;
             self.dirty.insert(Subject::Swarm);
+        }
+    }
+
+    pub(crate) fn take_due_domains(&mut self, tables: &Tables, now: Timestamp) -> Vec<String> {
+        self.domains.take_due(tables, now)
+    }
+
+    pub(crate) fn on_domain(&mut self, tables: &Tables, name: &str, addresses: BTreeSet<IpAddr>, now: Timestamp) {
+        let floating = &self.observed.floating;
+        if let Some(problem) = self.domains.on_answer(tables, floating, name, addresses, now) {
+            self.events.push(events::Event {
+                problem,
+                has_failed: false,
+            });
         }
     }
 

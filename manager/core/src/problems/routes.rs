@@ -336,11 +336,9 @@ fn highest_error_rate(check: &mut Check<'_>, url: &str) -> Option<ErrorRate> {
     highest
 }
 
-fn check_host(check: &mut Check<'_>, host: &str) {
-    let tables = check.tables;
-    let Some((service, spec, _)) = tables.host_services(host).next() else {
-        return;
-    };
+/// Returns `None` if the host has no route.
+pub(super) fn host_subject(tables: &Tables, host: &str) -> Option<ProblemSubject> {
+    let (service, ..) = tables.host_services(host).next()?;
     let mut described = subject(SubjectKind::Route, &host, host);
     // The text may name the secret of any stack that has a route for the host. The problem is therefore shown to a
     // stack's users only if no other stack has such a route.
@@ -351,7 +349,15 @@ fn check_host(check: &mut Check<'_>, host: &str) {
         described.stack = service.spec.stack().map(str::to_owned);
         described.service.clone_from(&service.spec.name);
     }
-    check.subject = Some(described);
+    Some(described)
+}
+
+fn check_host(check: &mut Check<'_>, host: &str) {
+    let tables = check.tables;
+    let Some((service, spec, _)) = tables.host_services(host).next() else {
+        return;
+    };
+    check.subject = host_subject(tables, host);
     pauses::check(check, host);
     check_certificate(check, host, service, &spec.routes);
 }

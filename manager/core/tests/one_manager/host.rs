@@ -29,6 +29,7 @@ pub(crate) struct TestHost {
     pub(crate) routes: RouteTable,
     /// The requests made to secret drivers.
     pub(crate) driver_requests: Vec<DriverRequest>,
+    pub(crate) domain_lookups: Vec<String>,
     /// The last update of DNS, with its start.
     pub(crate) address_records: Option<(Timestamp, AddressRecords)>,
     /// The last image plan of each node.
@@ -75,6 +76,7 @@ impl TestHost {
             assignments: AssignmentSet::default(),
             secrets: BTreeMap::new(),
             driver_requests: Vec::new(),
+            domain_lookups: Vec::new(),
             address_records: None,
             routes: RouteTable::default(),
             image_plans: BTreeMap::new(),
@@ -188,6 +190,7 @@ impl TestHost {
                         self.disk.snapshot = Some(record);
                     }
                     Output::Compact { through } => self.disk.entries.retain(|entry| entry.index > through),
+                    Output::LookUpDomains(domains) => self.domain_lookups.extend(domains),
                     Output::AskDriver(request) => self.driver_requests.push(request),
                     Output::PublishAddresses { started, records } => self.address_records = Some((started, records)),
                     Output::ImagePlan { node, plan, .. } => self.image_plans.extend([(node, plan)]),

@@ -4,6 +4,7 @@ mod advice;
 mod backups;
 mod causes;
 mod coincidences;
+mod domains;
 mod excerpts;
 mod fixes;
 mod incidents;

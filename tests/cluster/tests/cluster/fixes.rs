@@ -17,6 +17,7 @@ use shoal_cluster_tests::{Client, Swarm};
 use self::operator::Operator;
 
 const CORE_CASES: &str = concat!(
+    include_str!("../../../../manager/core/tests/one_manager/problems/domains.rs"),
     include_str!("../../../../manager/core/tests/one_manager/problems/fixes.rs"),
     include_str!("../../../../sim/src/data_test/alerts.rs")
 );
@@ -89,8 +90,9 @@ cases! {
         NodePressure => in_core,
         NodeCertificateExpiring => in_core,
         RootCertificateExpiring => in_core,
-        // Its fix is outside the swarm.
+        // Their fixes are outside the swarm.
         NodeAddressChanged => in_core,
+        DomainAddressChanged => in_core,
     }
 }
 

@@ -1,0 +1,135 @@
+//! Notices when DNS stops sending the visitors of a probed domain to the swarm. A probe cannot, because it goes straight
+//! to a proxy.
+//!
+//! Only a change counts: an address outside the swarm may be a load balancer's, or a node's public one. A change may
+//! also be intended, so it gives an event and no open problem. The answers are kept in the leader's memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use shoal_proto::model::{FloatingStatus, Problem, Rule, Severity, Timestamp};
+
+use super::check::problem;
+use super::routes::host_subject;
+use crate::alerts::delay_cap;
+use crate::limits::{DOMAIN_LOOKUP_INTERVAL, DOMAIN_LOOKUP_PERIOD, DOMAIN_LOOKUPS_MAX};
+use crate::names::name_list;
+use crate::store::Tables;
+
+/// What the leader knows of the probed domains.
+#[derive(Debug, Default)]
+pub(super) struct Domains {
+    known: BTreeMap<String, Domain>,
+    next_lookups: Timestamp,
+}
+
+#[derive(Debug, Default)]
+struct Domain {
+    /// The last answer that counts. It is empty until the domain has had an address.
+    addresses: BTreeSet<IpAddr>,
+    /// The last lookup has shown a change, which the next one must confirm.
+    is_in_doubt: bool,
+    next_lookup: Timestamp,
+}
+
+impl Domains {
+    /// Returns the domains to look up now, beginning with those that have been due for longest.
+    pub(super) fn take_due(&mut self, tables: &Tables, now: Timestamp) -> Vec<String> {
+        if now < self.next_lookups {
+            return Vec::new();
+        }
+        self.next_lookups = now + delay_cap(tables, DOMAIN_LOOKUP_PERIOD);
+        self.known.retain(|name, _| is_watched(tables, name));
+        for host in tables.routed_hosts() {
+            if !self.known.contains_key(host) && is_watched(tables, host) {
+                self.known.insert(host.clone(), Domain::default());
+            }
+        }
+        let mut due: Vec<(&String, &mut Domain)> = self.known.iter_mut().collect();
+        due.retain(|(_, domain)| domain.next_lookup <= now);
+        due.sort_by_key(|(_, domain)| domain.next_lookup);
+        let mut names = Vec::new();
+        for (name, domain) in due.into_iter().take(DOMAIN_LOOKUPS_MAX) {
+            domain.next_lookup = now + delay_cap(tables, DOMAIN_LOOKUP_INTERVAL);
+            names.push(name.clone());
+        }
+        names
+    }
+
+    /// Notes a name server's answer, and returns the event that it confirms.
+    pub(super) fn on_answer(
+        &mut self,
+        tables: &Tables,
+        floating: &FloatingStatus,
+        name: &str,
+        addresses: BTreeSet<IpAddr>,
+        now: Timestamp,
+    ) -> Option<Problem> {
+        let domain = self.known.get_mut(name)?;
+        let leads_to_swarm = |addresses: &BTreeSet<IpAddr>| has_own_address(tables, floating, addresses);
+        let is_lost = if addresses.is_empty() {
+            !domain.addresses.is_empty()
+        } else {
+            addresses != domain.addresses && leads_to_swarm(&domain.addresses) && !leads_to_swarm(&addresses)
+        };
+        if is_lost && !domain.is_in_doubt {
+            domain.is_in_doubt = true;
+            domain.next_lookup = Timestamp::default();
+            return None;
+        }
+        domain.is_in_doubt = false;
+        let earlier = std::mem::replace(&mut domain.addresses, addresses);
+        if !is_lost {
+            return None;
+        }
+        describe(tables, name, &earlier, &domain.addresses, now)
+    }
+}
+
+/// Returns whether the host has a probe, and is a name that a name server can answer for.
+fn is_watched(tables: &Tables, host: &str) -> bool {
+    let mut specs = tables.host_services(host).map(|(_, spec, _)| spec);
+    let has_probe = specs.any(|spec| spec.probes().any(|(route, _)| route.host == host));
+    has_probe && !host.starts_with('*') && host.parse::<IpAddr>().is_err()
+}
+
+fn has_own_address(tables: &Tables, floating: &FloatingStatus, addresses: &BTreeSet<IpAddr>) -> bool {
+    let of_nodes = tables.nodes().filter_map(|node| node.data_path_address.parse().ok());
+    let mut own = of_nodes.chain(floating.addresses.iter().map(|view| view.address));
+    own.any(|address| addresses.contains(&address))
+}
+
+fn describe(
+    tables: &Tables,
+    name: &str,
+    earlier: &BTreeSet<IpAddr>,
+    present: &BTreeSet<IpAddr>,
+    now: Timestamp,
+) -> Option<Problem> {
+    let subject = host_subject(tables, name)?;
+    let list = |addresses: &BTreeSet<IpAddr>| name_list(addresses.iter().map(IpAddr::to_string).collect());
+    let earlier = list(earlier);
+    let rule = Rule::DomainAddressChanged;
+    if present.is_empty() {
+        let title = format!("The domain {name} no longer has an address");
+        let cause = format!("It led to {earlier}. DNS now has no record for it, so visitors cannot find the site.");
+        let fix = format!(
+            "If the domain has expired, renew it at its registrar. Otherwise create its record for {earlier} again at \
+             your DNS provider."
+        );
+        return Some(Problem {
+            severity: Severity::Critical,
+            ..problem(rule, subject, now, &title, &cause, &fix)
+        });
+    }
+    let title = format!("The domain {name} no longer leads to the swarm");
+    let cause = format!(
+        "It led to {earlier}. DNS now gives {}, which no node has in the swarm.",
+        list(present)
+    );
+    let fix = format!(
+        "If that is your load balancer or CDN, nothing is needed. Otherwise point the record at {earlier} again. If \
+         nobody has changed it, check at the registrar whether the domain has expired."
+    );
+    Some(problem(rule, subject, now, &title, &cause, &fix))
+}

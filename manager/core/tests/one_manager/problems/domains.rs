@@ -1,0 +1,61 @@
+//! Which changes in DNS are announced.
+
+use std::net::IpAddr;
+
+use shoal_manager_core::Input;
+use shoal_proto::model::{Rule, Severity};
+
+use super::causes::labelled;
+use super::{Swarm, service, with_routes};
+
+const NODE: &[[u8; 4]] = &[[10, 0, 0, 2]];
+const OUTSIDE: &[[u8; 4]] = &[[192, 0, 2, 1]];
+const ELSEWHERE: &[[u8; 4]] = &[[192, 0, 2, 2]];
+const NONE: &[[u8; 4]] = &[];
+
+fn answer_next_lookup(swarm: &mut Swarm, addresses: &[[u8; 4]]) {
+    for _ in 0..40 {
+        if let Some(domain) = swarm.host.domain_lookups.pop() {
+            let addresses = addresses.iter().copied().map(IpAddr::from).collect();
+            swarm.host.input(Input::DomainsLookedUp([(domain, addresses)].into()));
+            return;
+        }
+        swarm.wait(10);
+    }
+    panic!("the domain was not looked up");
+}
+
+#[test]
+fn domain_address_changed_needs_a_confirmed_loss_and_is_announced_once() {
+    for (answers, expected) in [
+        (&[NODE, OUTSIDE, OUTSIDE, OUTSIDE][..], Some(Severity::Warning)),
+        (&[OUTSIDE, NONE, NONE, NONE], Some(Severity::Critical)),
+        (&[NODE, NONE, NODE, OUTSIDE, NODE], None),
+        (&[OUTSIDE, ELSEWHERE, ELSEWHERE], None),
+        (&[NONE, NONE, NONE], None),
+    ] {
+        let mut swarm = Swarm::new();
+        let site = with_routes(&["http://shop.test"], service("web", 1));
+        swarm.create(labelled("route.probe", "/", site));
+        for addresses in answers {
+            answer_next_lookup(&mut swarm, addresses);
+        }
+        swarm.wait(5);
+        let mut records = swarm.records(true);
+        records.retain(|record| record.problem.rule == Rule::DomainAddressChanged);
+        let severities: Vec<Severity> = records.iter().map(|record| record.problem.severity).collect();
+        assert_eq!(severities, Vec::from_iter(expected), "{answers:?}");
+        for record in records {
+            let earlier = IpAddr::from(answers[0][0]).to_string();
+            assert!(record.problem.fix.contains(&earlier), "{record:?}");
+        }
+    }
+}
+
+#[test]
+fn a_domain_without_a_probe_is_not_looked_up() {
+    let mut swarm = Swarm::new();
+    swarm.create(with_routes(&["http://shop.test"], service("web", 1)));
+    swarm.wait(400);
+    assert!(swarm.host.domain_lookups.is_empty());
+}
