@@ -90,7 +90,7 @@ fn describe_server(task: &str, load: TaskLoad) -> Option<String> {
             "Task {task} is busy, as with a slow query or too many requests."
         )),
         TaskLoad::Idle => Some(format!(
-            "Task {task} is idle, so it hangs, or waits for a lock or its disk."
+            "Task {task} is idle, so it hangs, or waits for a lock, a replica or its disk."
         )),
         TaskLoad::Moderate | TaskLoad::Paused => None,
     }
@@ -162,11 +162,12 @@ fn for_slow_server(name: &str, port: u16) -> String {
             logs_command(name)
         );
     }
-    let query = "select pid, pg_blocking_pids(pid), state, query from pg_stat_activity";
+    let query = "select pid, pg_blocking_pids(pid), state, wait_event, query from pg_stat_activity";
     format!(
         "List its queries with `shoal service exec {name} sh -c 'psql -U ${{POSTGRES_USER:-postgres}} postgres -c \
          \"{query}\"'`. Give a slow query an index. To end a session that blocks others, run that command with select \
-         pg_terminate_backend(PID). If the database hangs, restart it with {restart}."
+         pg_terminate_backend(PID). Sessions with the wait event SyncRep need a standby server: bring it back, or reset \
+         synchronous_standby_names and reload. If the database hangs, restart it with {restart}."
     )
 }
 
