@@ -36,7 +36,10 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "database or disk is full",
         ],
     ),
-    (LoggedError::ReadOnlyFiles, &["read-only file system"]),
+    (
+        LoggedError::ReadOnlyFiles,
+        &["read-only file system", "no usable temporary directory"],
+    ),
     (
         LoggedError::DamagedData,
         &[
