@@ -309,8 +309,8 @@ fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, f
             }
             (Some(before), Some(after)) => changes(before, after),
             (None, Some(_)) => "added".to_owned(),
-            // A service is removed only once the release has succeeded.
-            (_, None) => continue,
+            // A service is removed only once the release has succeeded, but one that is replaced stops earlier.
+            (_, None) => "dropped from the project".to_owned(),
         };
         cause += &format!(" {}: {change}.", entry.name);
     }
@@ -338,11 +338,15 @@ fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, f
         );
         return (cause, fix);
     }
-    let fix = format!(
+    let mut fix = format!(
         "Correct or undo that change in the project's files, and deploy again, as with `shoal up` in its directory. \
-         `shoal service logs --since 24h {site}` shows the site's errors. If the site or a server that it needs \
-         only takes longer to start, give that service a health check."
+         `shoal service logs --since 24h {site}` shows the site's errors."
     );
+    let entries = tables.entries_of(revision.id);
+    let mut released = entries.iter().filter_map(|entry| entry.after.as_deref());
+    if released.any(|spec| spec.task.container.health_check.is_none()) {
+        fix += " If the site or a server that it needs only takes longer to start, give that service a health check.";
+    }
     (cause, fix)
 }
 
