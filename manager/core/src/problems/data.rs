@@ -7,14 +7,15 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Activity, BackupRecord, DrillPlan, ProblemSubject, Rule, Severity, SubjectKind, VolumeRecord,
+    Activity, BackupRecord, DrillPlan, ProblemSubject, Rule, Severity, SubjectKind, Task, TaskState, VolumeFault,
+    VolumeRecord,
 };
 
 use super::backup_failures::{
     BackupFailure, describe_command_exit, describe_freeze_limit, for_missing_service_repositories, freeze_advice,
     is_damaged, repository_advice,
 };
-use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, subject};
+use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, sentence, subject};
 use super::error_remedies::{remedy_in, with_remedy};
 use super::nodes::loss;
 use super::{disks, intact_copies};
@@ -22,6 +23,7 @@ use crate::allowances::ownership::VolumeOwner;
 use crate::backups::risk::retention_refusal;
 use crate::backups::{self, BackupFault};
 use crate::names::utc;
+use crate::predicates::is_lost;
 use crate::store::Tables;
 use crate::volumes::advice::recovery_advice;
 use crate::volumes::backed_up::{BackedUpSlot, backup_records_of};
@@ -125,12 +127,7 @@ fn add_left_behind(check: &mut Check<'_>, service: &str, volume: &VolumeRecord) 
 
     // A record without a user has no slot number, like that of a global service.
     let slot = volume.user.as_ref().map_or(0, |user| user.slot);
-    let mut copies = backup_records_of(tables, service, slot);
-    // The advice must not name the services of another stack.
-    if shares_with_other_stack(tables, service) {
-        copies.retain(|copy| copy.service == service);
-    }
-    let recovery = recovery_advice(tables, &copies);
+    let recovery = recovery_of_slot(tables, service, slot);
     let forget = advice::forget_command(tables, volume);
     let keep = match tables.service_named(service) {
         Some(_) => format!("Run `shoal explain {service}` to see how to return to the data."),
@@ -141,6 +138,40 @@ fn add_left_behind(check: &mut Check<'_>, service: &str, volume: &VolumeRecord) 
     check.subject = Some(data_subject(tables, service, &volume.name));
     let finding = check.add(Rule::VolumeLeftBehind, &title, cause, &fix);
     finding.cause = loss(tables, volume.node);
+}
+
+/// Like [`recovery_advice`], but names no service of another stack.
+fn recovery_of_slot(tables: &Tables, service: &str, slot: u64) -> String {
+    let mut copies = backup_records_of(tables, service, slot);
+    if shares_with_other_stack(tables, service) {
+        copies.retain(|copy| copy.service == service);
+    }
+    recovery_advice(tables, &copies)
+}
+
+/// Returns the cause and the fix if the task waits on a node that no longer finds the data of one of its volumes.
+pub(super) fn for_faulty_volume(tables: &Tables, task: &Task) -> Option<(String, String)> {
+    if task.status.state >= TaskState::Running || is_lost(tables, task) {
+        return None;
+    }
+    let volumes = records::needed_by(tables, task);
+    let mut on_node = volumes.iter().filter(|volume| Some(volume.node) == task.node);
+    let (volume, fault) = on_node.find_map(|volume| Some((volume, volume.fault?)))?;
+    let cause = format!(
+        "{} The task waits for its data.",
+        sentence(&advice::describe_fault(tables, volume, fault))
+    );
+    let outcome = match fault {
+        VolumeFault::Missing => "start with an empty volume",
+        VolumeFault::Replaced => "go on with what is there now",
+    };
+    let fix = format!(
+        "Mount its disk or put its directory back, and the task starts by itself.{} To give the data up and {outcome}, \
+         run `{}`.",
+        recovery_of_slot(tables, &task.service_name, task.slot),
+        advice::forget_command(tables, volume)
+    );
+    Some((cause, fix))
 }
 
 /// A backup or a standby copy that is late or has failed.
@@ -464,9 +495,12 @@ fn repetition_advice(record: &BackupRecord, opening: &str) -> String {
     advice
 }
 
-/// Returns the service's problem if its home has been removed. Such a node has no problem of its own.
+/// Returns the service's problem if its home has been removed, or no longer finds a volume. The node then has no
+/// problem of its own.
 fn waiting_service(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Option<Suspect> {
-    if slot.tables.node(record.home?).is_some() {
+    let mut volumes = slot.tables.service_volume_records(&record.service);
+    let has_faulty_volume = volumes.any(|volume| volume.fault.is_some());
+    if slot.tables.node(record.home?).is_some() && !has_faulty_volume {
         return None;
     }
     Some(Suspect {

@@ -113,6 +113,18 @@ fn locks_at_restart(tables: &Tables, node: &Node) -> bool {
     node.manager.is_some() && tables.cluster().is_some_and(|cluster| cluster.spec.autolock_managers)
 }
 
+/// Returns the cause and the fix for an absent node that may have restarted, and wait for the unlock key.
+pub(super) fn lock_advice(tables: &Tables, node: &Node) -> Option<(&'static str, String)> {
+    if !locks_at_restart(tables, node) {
+        return None;
+    }
+    let fix = format!(
+        "If it has restarted, run `shoal swarm unlock` on {}. `shoal swarm unlock-key` on another manager prints the key.",
+        display_name(node)
+    );
+    Some(("With autolock, a manager that has restarted stays locked.", fix))
+}
+
 /// Returns the cause of a node's silence, and the advice that brings the node back.
 fn explain_silence(tables: &Tables, node: &Node) -> (String, String) {
     let name = display_name(node);
@@ -128,12 +140,9 @@ fn explain_silence(tables: &Tables, node: &Node) -> (String, String) {
     }
     let mut cause = format!("The leader receives no heartbeats from it ({}).", node.status.message);
     let mut fix = daemon_advice(tables, node);
-    if locks_at_restart(tables, node) {
-        cause += " With autolock, a manager that has restarted stays locked.";
-        fix = format!(
-            "If it has restarted, run `shoal swarm unlock` on {name}. `shoal swarm unlock-key` on another manager prints \
-             the key. {fix}"
-        );
+    if let Some((lock, unlock)) = lock_advice(tables, node) {
+        cause = format!("{cause} {lock}");
+        fix = format!("{unlock} {fix}");
     }
     if node.status.departure == Some(Departure::Restart) {
         fix += " If the daemon does not start after a change of its settings, `shoald --validate` names the mistake.";

@@ -11,7 +11,7 @@ use super::probes::has_task_tls;
 use super::rate_limits::for_one_client;
 use super::route_labels::set_option;
 use super::sign_in::sign_in_of;
-use super::task_fixes::{is_safe_to_paste, logs_command, restart_command};
+use super::task_fixes::{failed_requests_command, is_safe_to_paste, logs_command, restart_command};
 use super::wait_advice::Activity;
 use crate::explain::remedies;
 use crate::limits::DEPENDENCIES_NAMED_MAX;
@@ -244,7 +244,11 @@ fn unexplained(service: &Service, needed: &[&str], fault: Option<ProbeFault>) ->
             vec![restart, wait, overload]
         }
         // The visitors' error rate does not tell an error from a hang.
-        Some(ProbeFault::Connection | ProbeFault::NoSignInService) | None => vec![read, restart],
+        None => {
+            let pages = format!("{} shows which pages fail.", failed_requests_command(name));
+            vec![read, pages, restart]
+        }
+        Some(ProbeFault::Connection | ProbeFault::NoSignInService) => vec![read, restart],
     };
     if !needed.is_empty() && fault != Some(ProbeFault::Connection) {
         causes.push(format!("The site may need {}.", needed.join(", ")));

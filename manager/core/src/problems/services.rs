@@ -19,7 +19,7 @@ use shoal_syntax::label::SCHEDULE_CONCURRENCY;
 use super::check::{
     AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, family, sentence, service_subject,
 };
-use super::data::shares_with_other_stack;
+use super::data::{for_faulty_volume, shares_with_other_stack};
 use super::dependencies::{Dependencies, names_host, removed_dependency, without_tasks};
 use super::error_remedies::remedy_in;
 use super::other_changes::change_before;
@@ -37,7 +37,9 @@ use crate::limits::{
     UNHEALTHY_DELAY,
 };
 use crate::names::display_name;
-use crate::predicates::{has_failed, is_current, is_live, is_lost, update_state, waits_for_other_server};
+use crate::predicates::{
+    has_failed, is_current, is_live, is_lost, last_logged_error, update_state, waits_for_other_server,
+};
 use crate::reconcile::job;
 use crate::reconcile::readiness::has_closed_route;
 use crate::reconcile::restart_policy::is_finished;
@@ -266,22 +268,31 @@ fn relate_to_loss(tables: &Tables, finding: &mut Finding, loss: Option<Key>) {
     let departed = loss.as_ref().and_then(|loss| nodes::departed(tables, loss));
     match departed {
         Some(node) if finding.problem.rule == Rule::NoRunningTask => {
-            let name = display_name(node);
             finding.shared = Some(SharedCause::Shutdown(node.id));
             if node.status.has_stopped_daemon() {
-                return describe_stopped_daemon(finding, node);
+                describe_stopped_daemon(finding, node);
+            } else {
+                describe_shutdown(finding, node);
             }
-            let cause = std::mem::take(&mut finding.problem.cause);
-            let fix = std::mem::take(&mut finding.problem.fix);
-            finding.problem.cause = nodes::shutdown_cause(node);
-            finding.problem.fix = format!(
-                "Turn {name} on, or run `systemctl start shoald` there. If the daemon does not start, \
-                 `systemctl status shoald` shows why; if the unit is missing, install the package again."
-            );
-            finding.add_texts(&cause, &fix);
+            if let Some((lock, unlock)) = nodes::lock_advice(tables, node) {
+                finding.add_texts(lock, "");
+                finding.add_likely_cause("", &unlock);
+            }
         }
         Some(_) | None => finding.cause = loss,
     }
+}
+
+fn describe_shutdown(finding: &mut Finding, node: &Node) {
+    let cause = std::mem::take(&mut finding.problem.cause);
+    let fix = std::mem::take(&mut finding.problem.fix);
+    finding.problem.cause = nodes::shutdown_cause(node);
+    finding.problem.fix = format!(
+        "Turn {} on, or run `systemctl start shoald` there. If the daemon does not start, `systemctl status shoald` \
+         shows why; if the unit is missing, install the package again.",
+        display_name(node)
+    );
+    finding.add_texts(&cause, &fix);
 }
 
 /// The service's container has probably outlived the daemon, so this advises nothing that starts it elsewhere without
@@ -533,7 +544,12 @@ impl AvailabilityRules<'_> {
         let title = format!("Service {name} has no running task");
         if self.slots.completed > 0 {
             let cause = "Its task exited with code 0, and its restart policy does not replace it.";
-            let fix = format!("Run `shoal service update --force {name}`.");
+            let keep = remedies::in_compose_file(&service.spec, "deploy.restart_policy.condition", "any");
+            let fix = format!(
+                "To restart it now and after every exit, run \
+                 `shoal service update --restart-condition any --force {name}`{keep}. {} shows why it exited.",
+                task_fixes::logs_command(name)
+            );
             check.add(Rule::NoRunningTask, &title, cause, &fix);
         } else if service.spec.mode == ServiceMode::Global && explain::status(tables, service).desired == 0 {
             let cause = "No node is active and meets its constraints.";
@@ -592,6 +608,9 @@ impl AvailabilityRules<'_> {
         let service = self.service;
         let servers = self.dependencies.servers_of(service);
         let mut advice = task_fixes::for_failed(tables, &service.spec, task, &servers);
+        if is_routed(tables, service) && task.status.exit.is_some() && last_logged_error(task).is_none() {
+            advice = format!("{advice} {}", task_fixes::for_fatal_request(self.name));
+        }
         let further = [remedies::more_processes(&service.spec), for_failing_slot(tables, task)];
         for remedy in further.into_iter().flatten() {
             advice = format!("{advice} {}", sentence(&remedy));
@@ -864,6 +883,9 @@ impl AvailabilityRules<'_> {
             return (describe_failure(tables, task), format!("{restart} Otherwise {remedy}."));
         }
         if let Some(found) = task_fixes::for_slow_stop(tables, &self.service.spec, task, check.now) {
+            return found;
+        }
+        if let Some(found) = for_faulty_volume(tables, task) {
             return found;
         }
         if task.status.state == TaskState::Pending {

@@ -342,6 +342,18 @@ fn for_exit(name: &str, servers: &[&Service]) -> String {
     )
 }
 
+/// A program that a request kills has no time to log it.
+pub(super) fn for_fatal_request(name: &str) -> String {
+    format!(
+        "If a request ends the program, {} shows its path before each outage; correct the code or the data of that page.",
+        failed_requests_command(name)
+    )
+}
+
+pub(super) fn failed_requests_command(name: &str) -> String {
+    format!("`shoal route logs --status 5xx --tail 20 {name}`")
+}
+
 pub(super) fn logs_command(name: &str) -> String {
     format!("`shoal service logs --tail 20 {name}`")
 }

@@ -3,8 +3,9 @@
 use shoal_manager_core::Input;
 use shoal_manager_core::backups::warnings;
 use shoal_proto::model::{
-    Activity, ActorKind, BackupAction, ControlRequest, DataJobReport, DataJobReports, DataJobSuccess, Departure,
-    MountKind, NodePressure, Rotation, Rule, SecretOrConfigKind, SecretOrConfigSpec, Severity, Timestamp,
+    Activity, ActorKind, BackupAction, ControlRequest, DataIdentity, DataJobReport, DataJobReports, DataJobSuccess,
+    Departure, MountKind, NodePressure, Rotation, Rule, SecretOrConfigKind, SecretOrConfigSpec, Severity, Timestamp,
+    VolumeReport, VolumeStorage,
 };
 
 use super::causes::{expect, labelled};
@@ -14,7 +15,7 @@ use super::{SITE, Swarm, WORKER_SESSION, in_stack, on_manager, on_worker, servic
 use crate::host::{SESSION, node};
 
 /// Returns a swarm whose service `shop_db` waits for the check of its repository.
-fn with_default_backups() -> Swarm {
+pub(super) fn with_default_backups() -> Swarm {
     let mut swarm = Swarm::new();
     let spec = Box::new(SecretOrConfigSpec {
         name: "shoal.recovery-keys".to_owned(),
@@ -53,7 +54,7 @@ fn with_default_backups() -> Swarm {
 }
 
 /// Ends all data jobs, and waits for longer than the delays of the first backup and of a problem.
-fn end_jobs(swarm: &mut Swarm, result: Result<DataJobSuccess, String>) {
+pub(super) fn end_jobs(swarm: &mut Swarm, result: Result<DataJobSuccess, String>) {
     report_jobs(swarm, result);
     swarm.wait(170);
 }
@@ -596,4 +597,35 @@ fn the_end_of_a_service_s_backups_is_announced_with_the_label_to_remove() {
     events.retain(|event| event.problem.severity == Severity::Warning);
     assert_eq!(events.len(), 1, "{events:#?}");
     assert!(events[0].problem.fix.contains(remedy), "{events:#?}");
+}
+
+fn report_volume(swarm: &mut Swarm, is_present: bool) {
+    let mut report = VolumeReport::default();
+    if is_present {
+        report.insert("data", VolumeStorage::DataRoot);
+        report.identities.insert("data".to_owned(), DataIdentity(1));
+    }
+    swarm.host.input(Input::LocalVolumes {
+        node: worker(),
+        session: WORKER_SESSION,
+        report,
+    });
+}
+
+#[test]
+fn a_deleted_volume_is_one_message_with_the_restore() {
+    let mut swarm = with_default_backups();
+    report_volume(&mut swarm, true);
+    for _check_then_backups in 0..3 {
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    }
+    report_volume(&mut swarm, false);
+    let mut spec = swarm.host.plane.tables().service_named("shop_db").unwrap().spec.clone();
+    "hang".clone_into(&mut spec.task.container.image);
+    swarm.release(spec, false);
+    swarm.wait(900);
+    swarm.assert_outage("is missing");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("`shoal backup restore shop_db.1`"), "{fix}");
+    assert!(swarm.recorded().contains(&(Rule::DataCopyProblem, true)));
 }

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use shoal_manager_core::{Input, RequestId, SessionId};
 use shoal_proto::format::FormatVersion;
-use shoal_proto::model::{Availability, ControlRequest, Id, NodeDescription, NodeId, Role, Rotation, Sensitive};
+use shoal_proto::model::{
+    Availability, ControlRequest, Departure, Id, NodeDescription, NodeId, Role, Rotation, Sensitive,
+};
 
-use super::Swarm;
 use super::causes::expect;
+use super::{Swarm, service};
 use crate::host::description;
 
 fn second_manager() -> NodeId {
@@ -57,9 +59,7 @@ fn a_manager_that_has_left_is_told_to_join_again() {
     expect(&mut swarm, "`shoal swarm leave`", "shoal swarm join-token manager");
 }
 
-#[test]
-fn with_autolock_the_first_advice_is_to_unlock() {
-    let mut swarm = with_silent_manager();
+fn turn_on_autolock(swarm: &mut Swarm) {
     let cluster = Arc::clone(swarm.host.plane.tables().cluster().unwrap());
     let mut spec = cluster.spec.clone();
     spec.autolock_managers = true;
@@ -71,5 +71,30 @@ fn with_autolock_the_first_advice_is_to_unlock() {
             ..Rotation::default()
         },
     });
+}
+
+#[test]
+fn with_autolock_the_first_advice_is_to_unlock() {
+    let mut swarm = with_silent_manager();
+    turn_on_autolock(&mut swarm);
     expect(&mut swarm, "stays locked", "shoal swarm unlock");
+}
+
+#[test]
+fn a_service_that_is_down_after_a_reboot_names_the_lock_too() {
+    let mut swarm = with_silent_manager();
+    turn_on_autolock(&mut swarm);
+    let (node, session) = (second_manager(), SessionId(3));
+    let mut spec = service("db", 1);
+    spec.task.placement.constraints.push("node.hostname==three".to_owned());
+    swarm.create(spec);
+    swarm.wait(1);
+    swarm.work(node, session);
+    swarm.host.input(Input::Departure {
+        node,
+        session,
+        departure: Departure::Shutdown,
+    });
+    swarm.host.input(Input::SessionClosed { node, session });
+    expect(&mut swarm, "was shut down", "shoal swarm unlock");
 }
