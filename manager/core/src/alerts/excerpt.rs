@@ -107,6 +107,9 @@ pub(super) fn choose(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt>
     if problem.rule == Rule::DrillFailed {
         return of_drill(tables, problem);
     }
+    if problem.rule == Rule::DataCopyProblem {
+        return of_backup_command(tables, problem);
+    }
     let service = tables.service_named(&problem.subject.service)?;
     // A service with that name may since have been created in another stack.
     if service.spec.stack() != problem.subject.stack.as_deref() {
@@ -158,15 +161,18 @@ fn task_of_release<'a>(tables: &'a Tables, service: &Service, problem: &Problem)
     (task.service == service.id).then_some(task)
 }
 
-/// Returns the last task that has run and failed, of those that existed when the problem was recorded.
+/// Returns the last task that has run and failed or quit, of those that existed when the problem was recorded.
 fn failed_task<'a>(tables: &'a Tables, service: &Service, record: &ProblemRecord) -> Option<&'a Task> {
     let is_related = |task: &Task| {
         let ended_at = task.status.timestamp;
         ended_at + EXCERPT_LEAD >= record.problem.since && task.meta.created_at <= record.meta.created_at
     };
+    // Only a job is meant to exit with 0.
+    let has_quit = |task: &Task| task.status.state == TaskState::Complete && !service.spec.mode.is_job();
+    let has_run_and_failed = |task: &Task| has_failed(task) && task.status.state != TaskState::Rejected;
     let failed = tables
         .service_tasks(service.id)
-        .filter(|task| has_failed(task) && task.status.state != TaskState::Rejected && is_related(task));
+        .filter(|task| (has_run_and_failed(task) || has_quit(task)) && is_related(task));
     failed.max_by_key(|task| task.status.timestamp).map(AsRef::as_ref)
 }
 
@@ -188,5 +194,26 @@ fn of_drill(tables: &Tables, problem: &Problem) -> Option<Excerpt> {
         ..Excerpt::default()
     };
     output.lines().for_each(|line| excerpt.push(line));
+    Some(excerpt)
+}
+
+/// The error of a command before a backup ends with its output, in quotes and with escapes.
+fn of_backup_command(tables: &Tables, problem: &Problem) -> Option<Excerpt> {
+    const EXIT: &str = " exited with code ";
+    // The problem withholds the reason if the data is shared with another stack.
+    if !problem.cause.contains(EXIT) {
+        return None;
+    }
+    let mut records = tables.service_backup_records(&problem.subject.service);
+    let record = records.find(|record| record.subject() == problem.subject.name)?;
+    let (_, exit) = record.outcomes.get(&Activity::Backup)?.message.split_once(EXIT)?;
+    let (_code, output) = exit.split_once(": \"")?;
+    let mut excerpt = Excerpt {
+        name: "the backup's command".to_owned(),
+        ..Excerpt::default()
+    };
+    for line in output.strip_suffix('"').unwrap_or(output).split("\\n") {
+        excerpt.push(&line.replace("\\\"", "\""));
+    }
     Some(excerpt)
 }

@@ -2,9 +2,12 @@
 
 use shoal_manager_core::alerts::{Excerpt, Planner, Standing};
 use shoal_manager_core::problems::without_leader;
-use shoal_proto::model::{AlertChannelSpec, AlertRequest, ControlRequest, Sensitive, TaskState};
+use shoal_proto::model::{
+    AlertChannelSpec, AlertRequest, ControlRequest, DataJobSuccess, RestartCondition, Sensitive, TaskState,
+};
 
-use super::{SITE, Swarm, service, shop};
+use super::backups::{end_jobs, with_default_backups};
+use super::{SITE, Swarm, service, shop, with_routes};
 use crate::host::node;
 
 fn add_channel(swarm: &mut Swarm, quotes_logs: bool) {
@@ -101,4 +104,28 @@ fn an_access_log_does_not_hide_the_errors() {
         excerpt.push(line);
     }
     assert_eq!(excerpt.lines(), ["error 2", "error 3", "error 4", "GET /6", "GET /7"]);
+}
+
+#[test]
+fn a_server_that_has_quit_is_quoted_and_gets_another_restart_condition() {
+    let mut swarm = Swarm::new();
+    add_channel(&mut swarm, true);
+    let mut spec = with_routes(&[SITE], service("done", 1));
+    spec.task.restart.condition = RestartCondition::OnFailure;
+    swarm.create(spec);
+    let excerpt = next_excerpt(&mut swarm);
+    assert_eq!(state_of_source(&swarm, &excerpt), TaskState::Complete);
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("--restart-condition any --force web`"), "{fix}");
+}
+
+#[test]
+fn a_failed_command_before_a_backup_is_quoted() {
+    let mut swarm = with_default_backups();
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    let output = "connecting\ndatabase \"shop\" does not exist";
+    let error = format!("the command before the snapshot exited with code 1: {output:?}");
+    add_channel(&mut swarm, true);
+    end_jobs(&mut swarm, Err(error));
+    assert_eq!(next_excerpt(&mut swarm).lines().join("\n"), output);
 }
