@@ -57,8 +57,8 @@ pub(crate) struct Driver {
     pub(crate) floating_command: watch::Sender<WantedRun>,
     /// The update of the DNS address records that the control plane is waiting for.
     pub(crate) address_records: watch::Sender<WantedRun>,
-    /// For the results of other work in the background.
-    pub(crate) mailbox: Mailbox,
+    /// The domains that the control plane last asked to look up.
+    pub(crate) domain_lookups: watch::Sender<Vec<String>>,
     pub(crate) inbox: Inbox,
     pub(crate) events: mpsc::Receiver<PeerEvent>,
     pub(crate) view: watch::Sender<View>,
@@ -394,7 +394,9 @@ impl Driver {
                 self.address_records
                     .send_replace(Some((started, Work::Records(records))));
             }
-            Output::LookUpDomains(domains) => self.look_up(domains),
+            Output::LookUpDomains(domains) => {
+ self.domain_lookups.send_replace(domains);
+ }
             Output::CloseSession { session, reason, .. } => self.state.sessions.close(session, reason),
             Output::Leadership(leadership) => {
                 tracing::info!(?leadership, "leadership changed");
@@ -415,15 +417,6 @@ impl Driver {
             Output::Changed(changes) => self.publish(changes),
         }
         Ok(())
-    }
-
-    fn look_up(&self, domains: Vec<String>) {
-        let mailbox = self.mailbox.clone();
-        shoal_spawn::spawn(async move {
-            let answers = crate::dns::domains::look_up(domains).await;
-            // Fails only if the driver has exited.
-            let _ = mailbox.send(Message::Inputs(vec![answers])).await;
-        });
     }
 
     /// Queues an event for a worker's session. If the session is gone, the control plane is told so.

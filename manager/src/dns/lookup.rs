@@ -113,6 +113,10 @@ impl Servers {
         let mut addresses = BTreeSet::new();
         for kind in [RecordType::A, RecordType::AAAA] {
             let response = self.response(&name, kind).await?;
+            // A server that does not resolve names only refers to others.
+            if !response.recursion_available && !response.authoritative && response.answers.is_empty() {
+                return Err(format!("the name server does not resolve {name}").into());
+            }
             addresses.extend(response.answers.iter().filter_map(|record| record.data.ip_addr()));
         }
         Ok(addresses)

@@ -233,7 +233,9 @@ async fn a_failing_name_server_does_not_mean_that_a_name_has_no_address() {
             let (length, client) = socket.recv_from(&mut buffer).await.unwrap();
             let request = Message::from_vec(&buffer[..length]).unwrap();
             let mut response = Message::response(request.id, OpCode::Query);
+            response.metadata.recursion_available = true;
             match request.queries[0].name().to_string().as_str() {
+                "referred.test." => response.metadata.recursion_available = false,
                 "alias.test." => {
                     let target = absolute("target.test").unwrap();
                     response.add_answer(Record::from_rdata(target, 60, RData::A(address.into())));
@@ -246,5 +248,6 @@ async fn a_failing_name_server_does_not_mean_that_a_name_has_no_address() {
     });
     assert_eq!(servers.addresses("alias.test").await.unwrap(), [address.into()].into());
     assert!(servers.addresses("gone.test").await.unwrap().is_empty());
+    assert!(servers.addresses("referred.test").await.is_err());
     assert!(servers.addresses("broken.test").await.is_err());
 }

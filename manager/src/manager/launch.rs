@@ -68,12 +68,13 @@ pub(super) fn launch(config: &ManagerConfig, inputs: LaunchInputs) -> Result<Man
     shoal_spawn::spawn(calls.run());
     let floating_command = crate::floating_runs::start(&mailbox);
     let address_records = crate::floating_runs::start(&mailbox);
+    let domain_lookups = crate::dns::domains::start(&mailbox);
     let state = DriverState::default();
     let handle = ManagerHandle(Arc::new(ManagerParts {
         node: config.node,
         cluster: config.cluster,
         raft_id: member.raft_id,
-        mailbox: mailbox.clone(),
+        mailbox,
         view: view_receiver,
         leadership: leadership_receiver,
         changes: changes.clone(),
@@ -90,7 +91,7 @@ pub(super) fn launch(config: &ManagerConfig, inputs: LaunchInputs) -> Result<Man
         plugins,
         floating_command,
         address_records,
-        mailbox,
+        domain_lookups,
         inbox,
         events,
         view,

@@ -150,7 +150,15 @@ impl Host {
     /// # Panics
     /// Panics and prints the daemon's log if it does not respond in time.
     pub fn start_with_hosts_file(&mut self, file: &Path) {
-        let bind = format!(r#"mount --bind {} /etc/hosts && exec "$@""#, file.display());
+        self.start_with_file(file, "/etc/hosts");
+    }
+
+    /// Like [`Self::start_with_hosts_file`], but `file` replaces `target`.
+    ///
+    /// # Panics
+    /// Panics and prints the daemon's log if it does not respond in time.
+    pub fn start_with_file(&mut self, file: &Path, target: &str) {
+        let bind = format!(r#"mount --bind {} {target} && exec "$@""#, file.display());
         self.spawn_daemon(self.daemon_command(&format!(
             r#"set -- unshare --mount --propagation slave sh -c '{bind}' sh "$@";"#
         )));

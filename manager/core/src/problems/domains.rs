@@ -30,6 +30,9 @@ struct Domain {
     /// The last lookup has shown a change, which the next one must confirm.
     is_in_doubt: bool,
     next_lookup: Timestamp,
+    /// The outside addresses of the last event. DNS that shares the visitors with another site keeps returning
+    /// to them.
+    announced: BTreeSet<IpAddr>,
 }
 
 impl Domains {
@@ -70,7 +73,8 @@ impl Domains {
         let is_lost = if addresses.is_empty() {
             !domain.addresses.is_empty()
         } else {
-            addresses != domain.addresses && leads_to_swarm(&domain.addresses) && !leads_to_swarm(&addresses)
+            let is_news = addresses != domain.addresses && addresses.is_disjoint(&domain.announced);
+            is_news && leads_to_swarm(&domain.addresses) && !leads_to_swarm(&addresses)
         };
         if is_lost && !domain.is_in_doubt {
             domain.is_in_doubt = true;
@@ -82,6 +86,7 @@ impl Domains {
         if !is_lost {
             return None;
         }
+        domain.announced.clone_from(&domain.addresses);
         describe(tables, name, &earlier, &domain.addresses, now)
     }
 }

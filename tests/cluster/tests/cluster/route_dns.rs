@@ -140,3 +140,30 @@ fn a_new_leader_finishes_the_renewal_of_a_wildcard_and_updates_the_addresses() {
     });
     assert_eq!(records(&swarm, "shop.test AAAA"), ["2001:db8::1"]);
 }
+
+#[test]
+fn a_probed_domain_that_loses_its_address_is_announced() {
+    let mut swarm = Swarm::new(Client::Shoal, 1, 0);
+    let registry = swarm.start_registry();
+    let image = registry.push_web("web", "v1");
+    let _knot = start_knot(&swarm);
+    let resolv_conf = swarm.directory().join("resolv.conf");
+    fs::write(&resolv_conf, format!("nameserver {}\n", swarm.lan.address(2))).unwrap();
+    swarm.hosts[0].power_off();
+    swarm.hosts[0].heal();
+    swarm.hosts[0].start_with_file(&resolv_conf, "/etc/resolv.conf");
+    assert_eq!(swarm.leader(0), 0);
+    swarm.cli_ok("swarm update --alert-delay 2s");
+    swarm.cli_ok(&format!(
+        "service create -d --name web --label shoal.route=http://www.shop.test:80 --label shoal.route.probe=/ {image}"
+    ));
+    wait_until_eq("the domain is looked up", TIMEOUT, &true, || {
+        let log = fs::read_to_string(swarm.hosts[0].log()).unwrap();
+        log.contains("addresses={192.0.2.1, 2001:db8::1}")
+    });
+
+    update_zone(&swarm, "delete www.shop.test. CNAME");
+    wait_has("The domain www.shop.test no longer has an address", || {
+        swarm.hosts[0].shoal_line("status --since 1h")
+    });
+}
