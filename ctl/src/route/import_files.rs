@@ -148,14 +148,16 @@ impl ImportFiles {
         }
     }
 
-    /// Adds each Compose file that lies with Traefik's files, and has only services that no named stack has.
+    /// Adds each Compose file that lies beside or just above Traefik's files, and has only services that no named stack has.
     fn with_compose_files_nearby(&self) -> Result<Vec<Alternative>, Error> {
         let mut stacks = Vec::new();
         for index in self.indexes() {
             stacks.push(self.document(index)?.value);
         }
         let mut alternatives = Vec::new();
-        for (path, document) in self.traefik.places().iter().flat_map(|place| compose_files_in(place)) {
+        let places = self.traefik.places();
+        let nearby: BTreeSet<&Path> = places.iter().flat_map(|place| place.ancestors().take(2)).collect();
+        for (path, document) in nearby.into_iter().flat_map(compose_files_in) {
             // Without a file, the running services are converted, and they include that stack.
             if self.stacks[0].is_empty() || stacks.iter().any(|stack| shares_service(stack, &document)) {
                 continue;

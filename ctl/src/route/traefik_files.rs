@@ -104,7 +104,8 @@ impl TraefikFiles {
 
     /// Returns the named files that may stand in for others, because Traefik does not mount them.
     fn copies(&self, sources: &Sources) -> Vec<&Path> {
-        let mounts = sources.files.iter().chain(sources.directory.iter().flatten());
+        let files = sources.files.iter().chain(&sources.possible_files);
+        let mounts = files.chain(sources.directory.iter().flatten());
         let mounted: Vec<PathBuf> = mounts
             .filter_map(|mount| mount.source.as_ref()?.canonicalize().ok())
             .collect();

@@ -141,5 +141,8 @@ pub(super) fn mentions_dynamic_section(path: &Path) -> bool {
         return true;
     };
     let mut lines = text.lines().map(|line| line.trim_start_matches([' ', '\t', '[']));
-    lines.any(|line| DYNAMIC_SECTIONS.iter().any(|section| line.starts_with(section)))
+    lines.any(|line| {
+        let key = line.split([':', '.', ']']).next().unwrap_or_default();
+        DYNAMIC_SECTIONS.contains(&key.trim_matches(['"', '\'', ' ']))
+    })
 }

@@ -1040,6 +1040,8 @@ fn an_unnamed_file_near_traefiks_own_is_reported_if_it_matters() {
     for (provider, (name, content), code) in [
         ("filename: /rules.yml", ("edge/compose.yml", private.as_str()), 2),
         ("filename: /rules.yml", ("edge/compose.yml", &public), 0),
+        ("filename: /rules.yml", ("proxy.yml", &private), 2),
+        ("directory: /dyn", ("edge/dyn/http/pyproject.toml", "httpx = '1'"), 0),
         ("filename: /config.yml", ("edge/config.yml", "tls: {}"), 2),
         ("filename: /rules.yml", ("edge/config.yml", "tls: {}"), 0),
         ("directory: /dyn", ("edge/dyn/tls/a.yml", "tls: {}"), 2),
