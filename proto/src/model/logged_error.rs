@@ -16,6 +16,8 @@ pub enum LoggedError {
     NoSpace,
     ReadOnlyFiles,
     FilePermission,
+    /// A program refuses a private key that other users may read.
+    KeyFileMode,
     /// Either the ephemeral ports are used up, or the program binds to an address that it does not have.
     LocalAddress,
     AddressInUse,

@@ -70,6 +70,14 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "another mongod instance is already running",
         ],
     ),
+    (
+        LoggedError::KeyFileMode,
+        &[
+            "has group or world access",
+            "unprotected private key file",
+            "permissions *are too open",
+        ],
+    ),
     (LoggedError::EmptyLockFile, &["lock file \"postmaster.pid\" is empty"]),
     (
         LoggedError::Privilege,
@@ -387,6 +395,10 @@ mod tests {
             (
                 r#"FATAL:  data directory "/data" has invalid permissions"#,
                 Some(LoggedError::FilePermission),
+            ),
+            (
+                r#"FATAL:  private key file "/run/secrets/key" has group or world access"#,
+                Some(LoggedError::KeyFileMode),
             ),
             ("<HTTPError 401: 'Unauthorized'>", Some(LoggedError::ApiKey)),
             (r#""GET /account HTTP/1.1" 401 Unauthorized"#, None),

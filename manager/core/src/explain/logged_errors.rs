@@ -15,6 +15,8 @@ const OPEN_FILES_MIN: i64 = 4096;
 const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, and deploy it";
 const FOR_FILE_PERMISSION: &str =
     "correct the owner or the mode of the file that the log names, with chown or chmod on its node";
+const FOR_KEY_FILE_MODE: &str = "if the file is a secret, give it mode: 0400 and the uid of the program's user in the \
+    service's secrets, and deploy it; otherwise run chmod 600 on the file";
 const FOR_ADDRESS_IN_USE: &str =
     "stop the other program that shares its network and has that port, or choose another port";
 const FOR_PRIVILEGED_PORT: &str =
@@ -71,6 +73,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::NoSpace => "a full disk or tmpfs",
         LoggedError::ReadOnlyFiles => "a write to a read-only file system",
         LoggedError::FilePermission => "a denied permission",
+        LoggedError::KeyFileMode => "that it refuses a private key which other users may read",
         LoggedError::LocalAddress => "that no local address or port is available",
         LoggedError::AddressInUse => "that its port is already in use",
         LoggedError::PrivilegedPort => "that it may not listen on its port",
@@ -156,6 +159,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::Unknown => format!("read `shoal service logs {name}`"),
         LoggedError::SharedMemory => FOR_SHARED_MEMORY.to_owned(),
         LoggedError::FilePermission => FOR_FILE_PERMISSION.to_owned(),
+        LoggedError::KeyFileMode => FOR_KEY_FILE_MODE.to_owned(),
         LoggedError::AddressInUse => FOR_ADDRESS_IN_USE.to_owned(),
         LoggedError::PrivilegedPort => FOR_PRIVILEGED_PORT.to_owned(),
         LoggedError::QueryTimeout => FOR_QUERY_TIMEOUT.to_owned(),
@@ -227,6 +231,7 @@ fn for_unreachable_server(spec: &ServiceSpec, restart: &str) -> String {
     if !spec.task.container.hosts.is_empty() {
         advice += "; if it has moved, correct the service's extra_hosts";
     }
+    advice += "; if other machines reach it, look for a missing route with ip route on the task's node";
     format!("{advice}; if it is a service that has a new task, {restart} makes the client look it up again")
 }
 
