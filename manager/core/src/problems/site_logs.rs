@@ -8,7 +8,7 @@ use super::waits::{Link, reported_tasks};
 use crate::explain::logged_errors::{describe, remedy};
 use crate::explain::remedies::in_compose_file;
 use crate::limits::DAMAGE_CLEAN_LOG;
-use crate::names::task_name;
+use crate::names::{node_name, task_name};
 use crate::store::Tables;
 use crate::volumes::advice::{backup_may_help, for_damaged_files};
 
@@ -50,7 +50,13 @@ pub(super) fn logged_cause(
         Some(logged) if of_site.is_none_or(|own| own.error != logged.error) || !is_about_client(logged.error) => logged,
         Some(_) | None => of_site?,
     };
-    let cause = format!("The log of task {} reports {}.", task_name(link.task), describe(error));
+    let mut cause = format!("The log of task {} reports {}.", task_name(link.task), describe(error));
+    // The fault may be in that node's network.
+    if matches!(error, LoggedError::Unreachable | LoggedError::NameLookup)
+        && let Some(node) = link.task.node
+    {
+        cause += &format!(" That task runs on {}.", node_name(check.tables, node));
+    }
     let remedy = if is_about_client(error) {
         remedy(&site.spec, link.task.slot, error)
     } else {

@@ -156,9 +156,10 @@ fn describe_wait(
 
 fn for_slow_server(name: &str, port: u16) -> String {
     let restart = restart_command(name);
+    let network = "If it has no waiting work, the network may lose packets, which `shoal doctor` on its node shows.";
     if port != POSTGRES_PORT {
         return format!(
-            "{} may show what it is doing. If it hangs, restart it with {restart}.",
+            "{} may show what it is doing. {network} If it hangs, restart it with {restart}.",
             logs_command(name)
         );
     }
@@ -167,7 +168,8 @@ fn for_slow_server(name: &str, port: u16) -> String {
         "List its queries with `shoal service exec {name} sh -c 'psql -U ${{POSTGRES_USER:-postgres}} postgres -c \
          \"{query}\"'`. Give a slow query an index. To end a session that blocks others, run that command with select \
          pg_terminate_backend(PID). Sessions with the wait event SyncRep need a standby server: bring it back, or reset \
-         synchronous_standby_names and reload. If the database hangs, restart it with {restart}."
+         synchronous_standby_names and reload. {network} \
+         If the database hangs, restart it with {restart}."
     )
 }
 
