@@ -109,6 +109,10 @@ pub(super) fn has_left(node: &Node) -> bool {
     is_away(node) && node.role == Role::Manager && node.spec.role == Role::Manager && node.manager.is_none()
 }
 
+/// A daemon without its data root starts empty, and so belongs to no swarm.
+pub(super) const MOUNT_DATA_ROOT: &str = "If the daemon runs, but `shoal info` there shows no swarm, check that the disk of \
+    its data root is mounted, and restart it.";
+
 fn locks_at_restart(tables: &Tables, node: &Node) -> bool {
     node.manager.is_some() && tables.cluster().is_some_and(|cluster| cluster.spec.autolock_managers)
 }
@@ -150,7 +154,10 @@ fn explain_silence(tables: &Tables, node: &Node) -> (String, String) {
         fix += " If the daemon did not start at boot, also run `systemctl enable shoald`.";
     }
     let role = if node.manager.is_some() { "manager" } else { "worker" };
-    (cause, format!("{fix} If it has left the swarm, {}", rejoin(role)))
+    (
+        cause,
+        format!("{fix} {MOUNT_DATA_ROOT} If it has left the swarm, {}", rejoin(role)),
+    )
 }
 
 fn daemon_advice(tables: &Tables, node: &Node) -> String {

@@ -289,8 +289,9 @@ fn describe_shutdown(finding: &mut Finding, node: &Node) {
     finding.problem.cause = nodes::shutdown_cause(node);
     finding.problem.fix = format!(
         "Turn {} on, or run `systemctl start shoald` there. If the daemon does not start, `systemctl status shoald` \
-         shows why; if the unit is missing, install the package again.",
-        display_name(node)
+         shows why; if the unit is missing, install the package again. {}",
+        display_name(node),
+        nodes::MOUNT_DATA_ROOT
     );
     finding.add_texts(&cause, &fix);
 }
@@ -309,7 +310,8 @@ fn describe_stopped_daemon(finding: &mut Finding, node: &Node) {
     problem.fix = format!(
         "Run `systemctl start shoald` on {name}. If the daemon does not start, `shoald --validate` shows an error in \
          its configuration, and `systemctl status shoald` any other; if the unit is missing, install the package \
-         again. If the host is off, turn it on. Only if it is lost, follow `shoal explain {service}`."
+         again. {} If the host is off, turn it on. Only if it is lost, follow `shoal explain {service}`.",
+        nodes::MOUNT_DATA_ROOT
     );
 }
 

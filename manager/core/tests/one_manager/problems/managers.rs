@@ -97,4 +97,5 @@ fn a_service_that_is_down_after_a_reboot_names_the_lock_too() {
     });
     swarm.host.input(Input::SessionClosed { node, session });
     expect(&mut swarm, "was shut down", "shoal swarm unlock");
+    assert!(swarm.announced()[0].problem.fix.contains("data root is mounted"));
 }
