@@ -8,6 +8,7 @@ use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE};
 
 use crate::limits::CHANGES_NAMED_MAX;
 use crate::named_hosts::networks;
+use crate::releases::replaced_volumes::replaced_volumes;
 use crate::store::Tables;
 
 /// Describes each kind of change that could make requests fail.
@@ -16,6 +17,7 @@ pub(super) fn risky_changes(tables: &Tables, before: &ServiceSpec, after: &Servi
     if has_other_tasks(before, after) {
         parts.push(changes(before, after));
     }
+    parts.extend(replaced_volumes(before, after).into_iter().next());
     let kept = networks(tables, after);
     for attachment in &before.task.networks {
         if let Some(network) = tables.resolve_network(&attachment.target)
