@@ -16,6 +16,7 @@ use crate::volumes::backed_up::BackedUpSlot;
 
 const COMMAND_EXIT: &str = "the command before the snapshot exited with code ";
 const MISSING_REPOSITORY: &str = "had backups, but is missing now";
+const LOST_FILES: &str = "it and earlier ones may not be restorable";
 const LOCKED: &str = "repository is already locked";
 const FREEZE_LIMIT: &str = "the freeze reached its limit";
 /// The verdict of `restic check`.
@@ -30,6 +31,8 @@ pub(super) enum BackupFailure {
     /// The snapshot took longer than `shoal.snapshot.max-freeze`.
     FreezeLimit,
     MissingRepository,
+    /// The backup was stored, but the repository lacks files that it may need.
+    LostFiles,
     /// Another restic holds the repository's lock, or has died with it.
     Locked,
     /// A backed-up volume or directory has been replaced, so only a manual backup may follow.
@@ -60,6 +63,7 @@ impl BackupFailure {
         }
         Some(match exit_code(error) {
             Some(code) => Self::Command(code),
+            None if error.contains(LOST_FILES) => Self::LostFiles,
             None if error.contains(FREEZE_LIMIT) => Self::FreezeLimit,
             None if error.starts_with(BackupRecord::OTHER_DATA_ERROR) => Self::OtherData,
             None => Self::Other(message.to_owned()),
@@ -143,6 +147,18 @@ pub(super) fn repository_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, 
              an empty repository with {}.",
             restic("init")?
         )),
+        Some(BackupFailure::LostFiles) => {
+            let elsewhere = if uses_default {
+                "move all backups to a new location with shoal backup enable LOCATION --output FILE, and run \
+                 `shoal backup create --all`"
+            } else {
+                "set the label shoal.backup.to to a new location"
+            };
+            Some(format!(
+                "If a rule of the storage deletes old files, turn it off, because every backup needs them. Put the \
+                 missing files back, or {elsewhere}."
+            ))
+        }
         None if is_damaged(record) => Some(format!(
             "New backups would reuse the damaged files. Rename the repository in its storage, which keeps its intact \
              backups, and create an empty repository with {}.",

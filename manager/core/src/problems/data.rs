@@ -344,15 +344,15 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
         "standby copy"
     };
     let has_succeeded = fault == Some(BackupFault::Warned);
+    let failure = BackupFailure::of(record, activity);
     let state = if has_succeeded {
         "has succeeded with a warning"
-    } else if activity == Activity::Backup && is_damaged(record) {
+    } else if failure == Some(BackupFailure::LostFiles) || (activity == Activity::Backup && is_damaged(record)) {
         "is damaged"
     } else {
         "is late or has failed"
     };
     let title = format!("The {copy} of {owner} {state}");
-    let failure = BackupFailure::of(record, activity);
     let has_failed = matches!(fault, Some(BackupFault::Failed | BackupFault::FailedEarly));
     let uses_default = slot.has_default_backups() || (service.is_empty() && default_backups::is_enabled(tables));
 
@@ -367,6 +367,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
             | BackupFailure::OtherData
             | BackupFailure::Storage
             | BackupFailure::MissingRepository
+            | BackupFailure::LostFiles
             | BackupFailure::Locked,
         )
         | None => description,

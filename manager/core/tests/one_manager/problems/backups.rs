@@ -629,3 +629,20 @@ fn a_deleted_volume_is_one_message_with_the_restore() {
     assert!(fix.contains("`shoal backup restore shop_db.1`"), "{fix}");
     assert!(swarm.recorded().contains(&(Rule::DataCopyProblem, true)));
 }
+
+#[test]
+fn files_that_the_storage_has_lost_are_one_message() {
+    let mut swarm = with_default_backups();
+    swarm.create(with_volume(on_manager(in_stack("blog", "db", service("db", 1)))));
+    swarm.wait(5);
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    end_jobs(
+        &mut swarm,
+        Err("backup 1 was stored, but it and earlier ones may not be restorable".to_owned()),
+    );
+    let records = swarm.announced();
+    assert_eq!(records.len(), 1, "{records:#?}");
+    let problem = &records[0].problem;
+    assert!(problem.title.ends_with("is damaged"), "{problem:?}");
+    assert!(problem.fix.contains("`shoal backup create --all`"), "{problem:?}");
+}
