@@ -395,8 +395,8 @@ impl Driver {
                     .send_replace(Some((started, Work::Records(records))));
             }
             Output::LookUpDomains(domains) => {
- self.domain_lookups.send_replace(domains);
- }
+                self.domain_lookups.send_replace(domains);
+            }
             Output::CloseSession { session, reason, .. } => self.state.sessions.close(session, reason),
             Output::Leadership(leadership) => {
                 tracing::info!(?leadership, "leadership changed");

@@ -56,6 +56,9 @@ pub(super) fn of_change(tables: &Tables, change: &Change, now: Timestamp) -> Vec
             before: Some(old),
             after: Some(new),
         }) => events.extend(of_failover(tables, old, new)),
+        Change::SecretOrConfig(Difference { before: Some(old), .. }) => {
+            warnings.extend(lost_protection::of_certificate(tables, old, now));
+        }
         Change::Node(Difference {
             before: Some(old),
             after: Some(new),

@@ -1,15 +1,16 @@
 //! Describes, as events, changes that are often mistakes and that no rule would notice afterwards: the removal of a
 //! probed site, the end of a service's backups or of a job's schedule, a release that takes a volume or a
-//! probed path away, an allow list for a public route, and a rollback that takes a guard away.
+//! probed path away, an allow list or a password for a public route, a rollback that takes a guard away, and a
+//! self-signed certificate in place of a CA's.
 //!
 //! Their commands print a warning at most, which a script hides. Each may be intended, so it gives one message
 //! and no open problem.
 
 use shoal_proto::model::{
-    Problem, RevisionOrigin, RevisionState, Route, Rule, Service, ServiceSpec, Severity, StackRevision, Timestamp,
-    UpdateState,
+    Problem, RevisionOrigin, RevisionState, Route, RouteSpec, Rule, SecretOrConfig, Service, ServiceSpec, Severity,
+    StackRevision, Timestamp, UpdateState,
 };
-use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, SCHEDULE};
+use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, SCHEDULE};
 
 use super::check::{problem, sentence, service_subject};
 use super::lost_hosts::lost_hosts;
@@ -21,6 +22,7 @@ use crate::predicates::update_state;
 use crate::reconcile::job::is_scaled_to_zero;
 use crate::releases::replaced_volumes::replaced_volumes;
 use crate::releases::route_guards::{describe_reverted_guards, missing_routes, reverted_guards};
+use crate::routes::{CertificateSource, Leaf, certificate_source};
 use crate::store::Tables;
 
 /// Describes the removal of a service that had the last route of a probed host.
@@ -59,7 +61,7 @@ pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now:
     }
     let lost = of_rolled_back_guards(tables, before, after, now)
         .or_else(|| of_backups_or_schedule(tables, &before.spec, after, now));
-    let restricted = replaced_spec(before, after).and_then(|earlier| of_allow_list(earlier, after, now));
+    let restricted = replaced_spec(before, after).and_then(|earlier| of_restriction(earlier, after, now));
     lost.into_iter().chain(restricted).collect()
 }
 
@@ -74,8 +76,23 @@ fn replaced_spec<'a>(before: &'a Service, after: &'a Service) -> Option<&'a Serv
     (before.spec.task == after.spec.task).then_some(&before.spec)
 }
 
-/// Describes the first allow list of a route that was public. No rule can tell whether it refuses the right visitors.
-fn of_allow_list(before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
+/// Returns the label that restricts a route, and what that does to the visitors.
+fn restriction(options: &RouteSpec) -> Option<(&'static str, &'static str)> {
+    if !options.allow.is_empty() {
+        Some((
+            ROUTE_ALLOW,
+            "Visitors from addresses that it does not list now get status 403.",
+        ))
+    } else if options.basic_auth.is_some() {
+        Some((ROUTE_BASIC_AUTH, "Visitors without a password now get status 401."))
+    } else {
+        None
+    }
+}
+
+/// Describes the first allow list or password of a route that was public. No rule can tell whether it refuses the right
+/// visitors.
+fn of_restriction(before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
     let after = &service.spec;
     if before.labels == after.labels {
         return None;
@@ -83,28 +100,28 @@ fn of_allow_list(before: &ServiceSpec, service: &Service, now: Timestamp) -> Opt
     let earlier = effective_routes(before);
     let was_public = |route: &Route| {
         let mut routes = earlier.with_options();
-        routes.any(|(old, options)| old.host == route.host && old.path == route.path && options.allow.is_empty())
+        routes.any(|(old, options)| old.host == route.host && old.path == route.path && restriction(options).is_none())
     };
     let mut restricted = Vec::new();
+    let mut first = None;
     for (route, options) in effective_routes(after).with_options() {
-        if !options.allow.is_empty() && was_public(route) {
+        if let Some(found) = restriction(options)
+            && was_public(route)
+        {
             restricted.push(route.to_string());
+            first.get_or_insert(found);
         }
     }
-    if restricted.is_empty() {
-        return None;
-    }
+    let (label, effect) = first?;
     let title = format!("Service {} has restricted {}", after.name, name_list(restricted));
-    let cause = format!(
-        "A change has added the label {ROUTE_ALLOW}. Visitors from addresses that it does not list now get status 403."
-    );
+    let cause = format!("A change has added the label {label}. {effect}");
     let deploy = match after.stack() {
         Some(_) => format!(", and run `{}` in the project's directory", up_command(after)),
         None => " with shoal service update".to_owned(),
     };
     let fix = format!(
         "If you meant that, nothing is needed. Otherwise correct or remove the label{deploy}. To restrict only a path, \
-         give it a route, and name it in the label, as in {ROUTE_ALLOW}@/admin."
+         give it a route, and name it in the label, as in {label}@/admin."
     );
     Some(warning(service, now, &title, &cause, &fix))
 }
@@ -136,7 +153,7 @@ pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timest
             && let Some(before) = entry.before.as_deref()
         {
             warnings.extend(of_volumes(tables, revision, before, service, now));
-            warnings.extend(of_allow_list(before, service, now));
+            warnings.extend(of_restriction(before, service, now));
             warnings.extend(of_paths(tables, revision, before, service, now));
             warnings.extend(of_backups_or_schedule(tables, before, service, now));
         }
@@ -275,6 +292,38 @@ fn of_backups_or_schedule(tables: &Tables, before: &ServiceSpec, service: &Servi
     };
     let fix = "If that was a mistake, add the label again; a stack file needs it under deploy.labels.";
     Some(warning(service, now, &title, &cause, fix))
+}
+
+/// Describes a new content of a route's certificate that clients will not trust, although they could trust the old one.
+/// A new content is a new object, which takes over the name of `before`.
+pub(super) fn of_certificate(tables: &Tables, before: &SecretOrConfig, now: Timestamp) -> Option<Problem> {
+    let after = tables.secret_or_config_named(before.kind, &before.spec.name)?;
+    if before.spec.data == after.spec.data {
+        return None;
+    }
+    let is_served = |host: &&String| {
+        let source = certificate_source(tables, host);
+        matches!(source, Some(CertificateSource::Secret(Some(secret))) if secret.id == after.id)
+    };
+    let host = tables.routed_hosts().find(is_served)?;
+    let (service, ..) = tables
+        .host_services(host)
+        .find(|(_, routes, _)| routes.certificate(host).is_some())?;
+    let old = Leaf::without_key(before.spec.data.reveal()).ok()?;
+    let new = Leaf::without_key(after.spec.data.reveal()).ok()?;
+    if old.is_self_signed || !new.is_self_signed {
+        return None;
+    }
+    let name = &after.spec.name;
+    let title = format!("The new certificate in secret {name} is self-signed");
+    let cause = format!(
+        "The earlier one was from a CA. Browsers and most other clients now refuse {host}, and any other site that uses it."
+    );
+    let fix = format!(
+        "If that was a mistake, run `shoal secret update {name} FILE`, where FILE has the CA's chain and its key. If the \
+         secret comes from a project, correct its file there too."
+    );
+    Some(warning(service, now, &title, &cause, &fix))
 }
 
 fn warning(service: &Service, now: Timestamp, title: &str, cause: &str, fix: &str) -> Problem {

@@ -32,6 +32,7 @@ pub struct Leaf {
     /// The chain has the issuer's certificate, and that is no root.
     has_intermediate: bool,
     pub(crate) is_for_servers: bool,
+    pub(crate) is_self_signed: bool,
 }
 
 impl Leaf {
@@ -92,6 +93,7 @@ impl Leaf {
             issuer: parsed.issuer().as_raw().to_vec(),
             has_intermediate,
             is_for_servers: is_for_servers(&parsed),
+            is_self_signed: is_issued_by(&parsed, &parsed),
         })
     }
 

@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, CustomExtension, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
+use shoal_manager_core::Input;
 use shoal_manager_core::routes::certificates::starting_point;
 use shoal_manager_core::routes::{Leaf, certificate_status};
+use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    CertificateSubject, ControlRequest, Id, Issued, Release, ReleasePolicy, ReleaseTarget, RevisionId, RouteKey,
-    RouteRecord, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec, StackSpecs, Timestamp,
+    CertificateSubject, ControlRequest, Id, Issued, NodeDescription, Release, ReleasePolicy, ReleaseTarget, RevisionId,
+    RouteKey, RouteRecord, SecretOrConfig, SecretOrConfigKind, SecretOrConfigSpec, ServiceSpec, StackSpecs, Timestamp,
 };
 
-use super::host::{TestHost, web};
+use super::host::{TestHost, description, web};
 use super::routes::{Outcome, assert_refused, create, labels, swarm};
 
 const KIND: SecretOrConfigKind = SecretOrConfigKind::Secret;
@@ -284,4 +286,28 @@ fn a_certificate_expires_with_its_intermediate() {
     assert_eq!(status.state, "expired");
     assert!(status.problem.contains("its issuer"), "{status:?}");
     assert_eq!(status_with(&(expired + &renewed)).unwrap().state, "valid");
+}
+
+#[test]
+fn only_a_self_signed_certificate_that_replaces_a_cas_is_announced() {
+    let mut ca = CertificateParams::default();
+    ca.distinguished_name.push(DnType::CommonName, "issuer");
+    let issuer = Issuer::new(ca, KeyPair::generate().unwrap());
+    let key = KeyPair::generate().unwrap();
+    let params = CertificateParams::new(["a.com".to_owned()]).unwrap();
+    let issued = params.signed_by(&key, &issuer).unwrap().pem() + &key.serialize_pem();
+    let mut host = TestHost::swarm();
+    host.open_with(NodeDescription {
+        format_version: FormatVersion::CURRENT,
+        ..description()
+    });
+    put(&mut host, "tls", &valid("a.com")).unwrap();
+    create(&mut host, "web", "a.com:80 shoal.route.certificate=tls").unwrap();
+    for (pem, events) in [(valid("a.com"), 0), (issued, 0), (valid("a.com"), 1)] {
+        put(&mut host, "tls", &pem).unwrap();
+        host.input(Input::Tick);
+        let records = host.plane.tables().problem_records();
+        let announced = records.filter(|record| record.problem.title.ends_with("is self-signed"));
+        assert_eq!(announced.count(), events);
+    }
 }

@@ -29,7 +29,10 @@ fn answer_next_lookup(swarm: &mut Swarm, addresses: &[[u8; 4]]) {
 fn domain_address_changed_needs_a_confirmed_loss_and_is_announced_once() {
     for (answers, expected) in [
         (&[NODE, OUTSIDE, OUTSIDE, OUTSIDE][..], Some(Severity::Warning)),
-        (&[NODE, OUTSIDE, OUTSIDE, NODE, OUTSIDE, OUTSIDE], Some(Severity::Warning)),
+        (
+            &[NODE, OUTSIDE, OUTSIDE, NODE, OUTSIDE, OUTSIDE],
+            Some(Severity::Warning),
+        ),
         (&[OUTSIDE, NONE, NONE, NONE], Some(Severity::Critical)),
         (&[NODE, NONE, NODE, OUTSIDE, NODE], None),
         (&[OUTSIDE, ELSEWHERE, ELSEWHERE], None),

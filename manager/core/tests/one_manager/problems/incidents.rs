@@ -697,6 +697,21 @@ fn only_the_first_allow_list_of_a_public_route_is_announced() {
 }
 
 #[test]
+fn the_first_password_of_a_public_route_is_announced() {
+    let mut swarm = Swarm::new();
+    let users = "ann:$2y$05$abcdefghijklmnopqrstuuMFMJ8FT7ZzR0u5CYPoNAvPq6p0TGSmu";
+    crate::supplied_certificates::put(&mut swarm.host, "users", users).unwrap();
+    swarm.create(with_routes(&[SITE], service("web", 1)));
+    edit_web(&mut swarm, |spec| {
+        *spec = labelled("route.basic-auth", "users", spec.clone())
+    });
+    swarm.wait(60);
+    let mut events = swarm.records(true);
+    events.retain(|event| event.problem.cause.contains("status 401"));
+    assert_eq!(events.len(), 1, "{:#?}", swarm.records(true));
+}
+
+#[test]
 fn an_update_that_adds_an_allow_list_is_announced_once() {
     for image in ["web", "newer"] {
         let mut swarm = Swarm::new();
