@@ -36,6 +36,9 @@ pub(crate) const PLANNED_ABSENCE: Duration = Duration::from_mins(15);
 /// How often a probed domain is looked up in DNS. That is about the lifetime of a record in a resolver's cache.
 pub(crate) const DOMAIN_LOOKUP_INTERVAL: Duration = Duration::from_mins(5);
 
+/// A domain that has avoided an announced outside address for this long is announced again if it returns there.
+pub(crate) const DOMAIN_REPAIRED_AFTER: Duration = Duration::from_hours(1);
+
 /// The leader looks up at most this many domains in each period, so that a resolver does not limit it.
 pub(crate) const DOMAIN_LOOKUPS_MAX: usize = 100;
 pub(crate) const DOMAIN_LOOKUP_PERIOD: Duration = Duration::from_secs(30);

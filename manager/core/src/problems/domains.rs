@@ -1,5 +1,5 @@
-//! Notices when DNS stops sending the visitors of a probed domain to the swarm. A probe cannot, because it goes straight
-//! to a proxy.
+//! Notices when DNS stops sending the visitors of a probed domain to the swarm. A probe cannot, because it goes
+//! straight to a proxy.
 //!
 //! Only a change counts: an address outside the swarm may be a load balancer's, or a node's public one. A change may
 //! also be intended, so it gives an event and no open problem. The answers are kept in the leader's memory.
@@ -12,7 +12,7 @@ use shoal_proto::model::{FloatingStatus, Problem, Rule, Severity, Timestamp};
 use super::check::problem;
 use super::routes::host_subject;
 use crate::alerts::delay_cap;
-use crate::limits::{DOMAIN_LOOKUP_INTERVAL, DOMAIN_LOOKUP_PERIOD, DOMAIN_LOOKUPS_MAX};
+use crate::limits::{DOMAIN_LOOKUP_INTERVAL, DOMAIN_LOOKUP_PERIOD, DOMAIN_LOOKUPS_MAX, DOMAIN_REPAIRED_AFTER};
 use crate::names::name_list;
 use crate::store::Tables;
 
@@ -33,6 +33,8 @@ struct Domain {
     /// The outside addresses of the last event. DNS that shares the visitors with another site keeps returning
     /// to them.
     announced: BTreeSet<IpAddr>,
+    /// When the domain last had one of them.
+    announced_seen_at: Timestamp,
 }
 
 impl Domains {
@@ -69,6 +71,11 @@ impl Domains {
         now: Timestamp,
     ) -> Option<Problem> {
         let domain = self.known.get_mut(name)?;
+        if !addresses.is_disjoint(&domain.announced) {
+            domain.announced_seen_at = now;
+        } else if now.since(domain.announced_seen_at) >= DOMAIN_REPAIRED_AFTER {
+            domain.announced.clear();
+        }
         let leads_to_swarm = |addresses: &BTreeSet<IpAddr>| has_own_address(tables, floating, addresses);
         let is_lost = if addresses.is_empty() {
             !domain.addresses.is_empty()
@@ -87,6 +94,7 @@ impl Domains {
             return None;
         }
         domain.announced.clone_from(&domain.addresses);
+        domain.announced_seen_at = now;
         describe(tables, name, &earlier, &domain.addresses, now)
     }
 }

@@ -57,6 +57,20 @@ fn domain_address_changed_needs_a_confirmed_loss_and_is_announced_once() {
 }
 
 #[test]
+fn the_same_mistake_is_announced_again_long_after_its_repair() {
+    let mut swarm = Swarm::new();
+    let site = with_routes(&["http://shop.test"], service("web", 1));
+    swarm.create(labelled("route.probe", "/", site));
+    for addresses in [&[NODE, OUTSIDE, OUTSIDE][..], &[NODE; 13], &[OUTSIDE; 2]].concat() {
+        answer_next_lookup(&mut swarm, addresses);
+    }
+    swarm.wait(5);
+    let mut records = swarm.records(true);
+    records.retain(|record| record.problem.rule == Rule::DomainAddressChanged);
+    assert_eq!(records.len(), 2, "{records:#?}");
+}
+
+#[test]
 fn a_domain_without_a_probe_is_not_looked_up() {
     let mut swarm = Swarm::new();
     swarm.create(with_routes(&["http://shop.test"], service("web", 1)));
