@@ -148,7 +148,7 @@ impl ImportFiles {
         }
     }
 
-    /// Adds each Compose file that lies beside or just above Traefik's files, and has only services that no named stack has.
+    /// Adds each Compose file that lies beside or just above Traefik's files, and shares no service with a named stack.
     fn with_compose_files_nearby(&self) -> Result<Vec<Alternative>, Error> {
         let mut stacks = Vec::new();
         for index in self.indexes() {

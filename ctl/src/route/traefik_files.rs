@@ -199,7 +199,7 @@ fn dynamic_files_near(directory: &Path) -> impl Iterator<Item = Mount> + use<> {
     })
 }
 
-/// Removes a copy with the name of the file's source or target, apart from the extension. Returns whether there was one.
+/// Removes a copy with the name of the file's source or target, apart from the extension. Returns false if none has.
 fn take_copy(copies: &mut Vec<&Path>, file: &Mount) -> bool {
     let is_namesake = |copy: &&Path| {
         let mut names = file.source.iter().chain([&file.target]);

@@ -317,11 +317,12 @@ pub(super) fn of_certificate(tables: &Tables, before: &SecretOrConfig, now: Time
     let name = &after.spec.name;
     let title = format!("The new certificate in secret {name} is self-signed");
     let cause = format!(
-        "The earlier one was from a CA. Browsers and most other clients now refuse {host}, and any other site that uses it."
+        "The earlier one was from a CA. Browsers and most other clients now refuse {host}, and any other site that \
+         uses it."
     );
     let fix = format!(
-        "If that was a mistake, run `shoal secret update {name} FILE`, where FILE has the CA's chain and its key. If the \
-         secret comes from a project, correct its file there too."
+        "If that was a mistake, run `shoal secret update {name} FILE`, where FILE has the CA's chain and its key. If \
+         the secret comes from a project, correct its file there too."
     );
     Some(warning(service, now, &title, &cause, &fix))
 }

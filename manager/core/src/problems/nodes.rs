@@ -110,8 +110,8 @@ pub(super) fn has_left(node: &Node) -> bool {
 }
 
 /// A daemon without its data root starts empty, and so belongs to no swarm.
-pub(super) const MOUNT_DATA_ROOT: &str = "If the daemon runs, but `shoal info` there shows no swarm, check that the disk of \
-    its data root is mounted, and restart it.";
+pub(super) const MOUNT_DATA_ROOT: &str = "If the daemon runs, but `shoal info` there shows no swarm, check that the \
+    disk of its data root is mounted, and restart it.";
 
 fn locks_at_restart(tables: &Tables, node: &Node) -> bool {
     node.manager.is_some() && tables.cluster().is_some_and(|cluster| cluster.spec.autolock_managers)
@@ -123,7 +123,8 @@ pub(super) fn lock_advice(tables: &Tables, node: &Node) -> Option<(&'static str,
         return None;
     }
     let fix = format!(
-        "If it has restarted, run `shoal swarm unlock` on {}. `shoal swarm unlock-key` on another manager prints the key.",
+        "If it has restarted, run `shoal swarm unlock` on {}. `shoal swarm unlock-key` on another manager prints \
+         the key.",
         display_name(node)
     );
     Some(("With autolock, a manager that has restarted stays locked.", fix))

@@ -345,7 +345,8 @@ fn for_exit(name: &str, servers: &[&Service]) -> String {
 /// A program that a request kills has no time to log it.
 pub(super) fn for_fatal_request(name: &str) -> String {
     format!(
-        "If a request ends the program, {} shows its path before each outage; correct the code or the data of that page.",
+        "If a request ends the program, {} shows its path before each outage; correct the code or the data of that \
+         page.",
         failed_requests_command(name)
     )
 }
