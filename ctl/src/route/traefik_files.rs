@@ -47,7 +47,7 @@ impl TraefikFiles {
         for (path, document) in &self.files {
             setup.add_traefik_file(path, document);
         }
-        // An empty directory says as much as an empty dynamic file.
+        // An empty directory counts as an empty dynamic file.
         for directory in &self.directories {
             if entries_below(directory).iter().all(|path| is_hidden(path)) {
                 setup.add_traefik_file(directory, &Value::Null);

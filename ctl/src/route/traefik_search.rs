@@ -1,4 +1,4 @@
-//! Searches directories for Traefik's files, and tells their kinds apart by name and content.
+//! Searches directories for Traefik's files, and classifies them by name and content.
 
 use std::collections::BTreeSet;
 use std::fs;

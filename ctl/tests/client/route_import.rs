@@ -1036,7 +1036,8 @@ fn an_unnamed_override_or_static_file_is_reported() {
 fn an_unnamed_file_near_traefiks_own_is_reported_if_it_matters() {
     let stack = json!({"services": app("routers.site.rule=Host(`a.test`)")}).to_string();
     let proxy = |port: &str| format!("services: {{proxy: {{image: traefik, ports: ['{port}']}}}}");
-    let (private, public) = (proxy("10.0.0.5:80:80"), proxy("80:80"));
+    let private = proxy("10.0.0.5:80:80");
+    let public = proxy("80:80");
     for (provider, (name, content), code) in [
         ("filename: /rules.yml", ("edge/compose.yml", private.as_str()), 2),
         ("filename: /rules.yml", ("edge/compose.yml", &public), 0),

@@ -84,7 +84,8 @@ fn with_autolock_the_first_advice_is_to_unlock() {
 fn a_service_that_is_down_after_a_reboot_names_the_lock_too() {
     let mut swarm = with_silent_manager();
     turn_on_autolock(&mut swarm);
-    let (node, session) = (second_manager(), SessionId(3));
+    let node = second_manager();
+    let session = SessionId(3);
     let mut spec = service("db", 1);
     spec.task.placement.constraints.push("node.hostname==three".to_owned());
     swarm.create(spec);
