@@ -9,7 +9,7 @@ use shoal_console::error::{EXIT_SUCCESS, EXIT_WARNING, Error};
 use shoal_console::streams::{note, print};
 use shoal_traefik::{Conversion, RouterOutcome, Setup};
 
-use super::import_files::ImportFiles;
+use super::import_files::{Alternative, ImportFiles};
 use crate::failure::CommandError;
 
 #[derive(Args, Debug)]
@@ -47,17 +47,10 @@ impl ImportArgs {
         let files = ImportFiles::new(&self.files, &self.env_file, &self.traefik)?;
         let mut conversion = self.convert(running, &files)?;
         // An override may be meant only for development, so none is merged unasked.
-        let mut warnings = Vec::new();
-        for alternative in files.alternatives()? {
-            let other = self.convert(running, &alternative.files);
-            let is_same = |other: Conversion| {
-                other.document == conversion.document && other.warnings.len() <= conversion.warnings.len()
-            };
-            if !other.is_ok_and(is_same) || alternative.files.has_assumed_rule() {
-                warnings.push(alternative.warning);
-            }
-        }
+        let warnings = self.differences(running, &conversion, files.alternatives()?);
+        let notes = self.differences(running, &conversion, files.with_unnamed_overrides()?);
         conversion.warnings.extend(warnings);
+        conversion.notes.extend(notes);
         for path in files.default_env_files()? {
             conversion.notes.push(format!(
                 "The variables of {} were used. `stack deploy` ignores that file: if you deploy with it, compare the \
@@ -66,6 +59,20 @@ impl ImportArgs {
             ));
         }
         print_conversion(&conversion)
+    }
+
+    /// Returns the messages of the alternatives that do not give the same result as `conversion`.
+    fn differences(&self, running: &[Service], conversion: &Conversion, alternatives: Vec<Alternative>) -> Vec<String> {
+        let is_same = |other: Conversion| {
+            other.document == conversion.document && other.warnings.len() <= conversion.warnings.len()
+        };
+        let mut messages = Vec::new();
+        for Alternative { files, message } in alternatives {
+            if !self.convert(running, &files).is_ok_and(is_same) || files.has_assumed_rule() {
+                messages.push(message);
+            }
+        }
+        messages
     }
 
     fn convert(&self, running: &[Service], files: &ImportFiles) -> Result<Conversion, Error> {

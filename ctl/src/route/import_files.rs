@@ -32,7 +32,7 @@ pub(super) struct ImportFiles {
 pub(super) struct Alternative {
     pub(super) files: ImportFiles,
     /// To print if it gives another result.
-    pub(super) warning: String,
+    pub(super) message: String,
 }
 
 impl ImportFiles {
@@ -132,11 +132,39 @@ impl ImportFiles {
         // A default is usually meant to apply, so it is doubted only where another value could be a guard.
         defaulted.retain(|name| self.assuming(name).has_assumed_guard());
         for name in unset.union(&defaulted) {
-            let warning = format!(
+            let message = format!(
                 "the variable {name} is not set, and its value may change the result: set it as the deployment does."
             );
             let files = self.assuming(name);
-            alternatives.push(Alternative { files, warning });
+            alternatives.push(Alternative { files, message });
+        }
+        Ok(alternatives)
+    }
+
+    /// Adds to a stack each other Compose file in its directory that has one of its services, such as
+    /// `compose.prod.yaml`. Nothing shows whether the deployment uses that file.
+    pub(super) fn with_unnamed_overrides(&self) -> Result<Vec<Alternative>, Error> {
+        let mut alternatives = Vec::new();
+        for index in self.indexes() {
+            let stack = self.document(index)?.value;
+            let first = &self.stacks[index][0];
+            let usual = self.with_usual_files(index)?.files;
+            for (path, document) in compose_files_in(&first.with_file_name(".")) {
+                let is_known = usual.stacks.iter().any(|files| contains_file(files, &path));
+                if is_known || !shares_service(&stack, &document) {
+                    continue;
+                }
+                let path = first.with_file_name(path.file_name().unwrap_or_default());
+                let message = format!(
+                    "{} would change the result, and may guard these hosts: if the deployment merges it, name it after \
+                     {}.",
+                    path.display(),
+                    first.display()
+                );
+                let mut files = self.clone();
+                files.stacks[index].push(path);
+                alternatives.push(Alternative { files, message });
+            }
         }
         Ok(alternatives)
     }
@@ -158,14 +186,17 @@ impl ImportFiles {
         let places = self.traefik.places();
         let nearby: BTreeSet<&Path> = places.iter().flat_map(|place| place.ancestors().take(2)).collect();
         for (path, document) in nearby.into_iter().flat_map(compose_files_in) {
+            if !document["services"].to_string().contains("traefik") {
+                continue;
+            }
             // Without a file, the running services are converted, and they include that stack.
             if self.stacks[0].is_empty() || stacks.iter().any(|stack| shares_service(stack, &document)) {
                 continue;
             }
-            let warning = format!("{} would change the result: add it with --traefik.", path.display());
+            let message = format!("{} would change the result: add it with --traefik.", path.display());
             let mut files = self.clone();
             files.stacks.push(vec![path]);
-            alternatives.push(Alternative { files, warning });
+            alternatives.push(Alternative { files, message });
         }
         Ok(alternatives)
     }
@@ -175,7 +206,7 @@ impl ImportFiles {
         let named = &self.stacks[index];
         let mut usual = Deployment::with_any_of(named, self.env_files_of(index))?.files;
         let names: Vec<String> = usual.iter().map(|file| file.display().to_string()).collect();
-        let warning = format!(
+        let message = format!(
             "Compose would merge {}, which changes the result: name those files in that order, or set COMPOSE_FILE to \
              the ones that the deployment uses.",
             names.join(" and then ")
@@ -188,7 +219,7 @@ impl ImportFiles {
         usual.extend(others);
         let mut files = self.clone();
         files.stacks[index] = usual;
-        Ok(Alternative { files, warning })
+        Ok(Alternative { files, message })
     }
 
     /// The deployment may run in the working directory with `--project-directory`.
@@ -198,13 +229,13 @@ impl ImportFiles {
         if !uses_defaults || !local.is_file() || contains_file(&self.default_env_files()?, &local) {
             return Ok(None);
         }
-        let warning =
+        let message =
             "the .env of the working directory would change the result: name the deployment's file with --env-file.";
         let mut files = self.clone();
         files.env_files.push(local);
         Ok(Some(Alternative {
             files,
-            warning: warning.to_owned(),
+            message: message.to_owned(),
         }))
     }
 
@@ -213,13 +244,13 @@ impl ImportFiles {
         if self.env_files.is_empty() {
             return None;
         }
-        let warning = "--env-file does not apply to the files of --traefik in other directories, where it would change \
+        let message = "--env-file does not apply to the files of --traefik in other directories, where it would change \
                        the result: export the variables with which you deploy those.";
         let mut files = self.clone();
         files.shares_env_files = true;
         Some(Alternative {
             files,
-            warning: warning.to_owned(),
+            message: message.to_owned(),
         })
     }
 
@@ -270,7 +301,7 @@ impl ImportFiles {
             if !may_be_one_stack(&document, &self.document(later)?.value) {
                 continue;
             }
-            let warning = format!(
+            let message = format!(
                 "{} and {} define the same service, and merging them changes the result: if they are one stack, list \
                  both in COMPOSE_FILE; otherwise give each its own `name:`.",
                 self.stacks[index][0].display(),
@@ -279,7 +310,7 @@ impl ImportFiles {
             let mut files = self.clone();
             let overrides = files.stacks.remove(later);
             files.stacks[index].extend(overrides);
-            alternatives.push(Alternative { files, warning });
+            alternatives.push(Alternative { files, message });
         }
         Ok(alternatives)
     }

@@ -69,13 +69,12 @@ fn entries_within(directory: &Path, depth: usize) -> BTreeSet<PathBuf> {
     entries
 }
 
-/// Returns the Compose files directly in a directory that mention Traefik, with their contents.
+/// Returns the Compose files directly in a directory, with their contents.
 pub(super) fn compose_files_in(directory: &Path) -> Vec<(PathBuf, Value)> {
     let mut found = Vec::new();
     for path in entries_within(directory, 0) {
         if let Some(document) = plain_yaml(&path)
             && document["services"].is_object()
-            && document["services"].to_string().contains("traefik")
         {
             found.push((path, document));
         }

@@ -621,6 +621,38 @@ fn a_guard_in_an_override_file_is_merged_or_reported() {
 }
 
 #[test]
+fn an_override_that_compose_does_not_choose_is_mentioned_if_it_changes_the_result() {
+    let main = json!({"services": app("routers.site.rule=Host(`a.test`)")}).to_string();
+    let guard = "services: {app: {deploy: {labels: [traefik.http.routers.site.middlewares=lan@file]}}}";
+    let files = [
+        ("compose.yaml", main.as_str()),
+        ("compose.prod.yaml", guard),
+        ("compose.debug.yaml", "services: {app: {environment: [DEBUG=1]}}"),
+        ("static.yml", ENTRY_POINTS),
+    ];
+    let import = |named: &str| run_with_files(&files, &format!("{named} --traefik static.yml --traefik dynamic.yml"));
+    let outcome = import("compose.yaml");
+    // The file may be meant for another deployment, so the result can be right.
+    assert_eq!(outcome.code, 0, "{}", outcome.notes);
+    let note = "compose.prod.yaml would change the result, and may guard these hosts: if the deployment merges it, \
+                name it after compose.yaml.";
+    assert!(outcome.notes.contains(note), "{}", outcome.notes);
+    assert!(!outcome.notes.contains("compose.debug.yaml"), "{}", outcome.notes);
+
+    let merged = import("compose.yaml compose.prod.yaml");
+    assert!(!merged.notes.contains("would change"), "{}", merged.notes);
+
+    let overlay = "services: {proxy: {command: '--entrypoints.web.address=:8080 --providers.swarm'}}";
+    let proxy = "image: traefik, ports: ['80:80'], command: '--entrypoints.web.address=:80 --providers.swarm'";
+    let outcome = import_with_proxy(proxy, &[("edge/prod.yml", overlay)], "");
+    assert!(
+        outcome.notes.contains("edge/prod.yml would change"),
+        "{}",
+        outcome.notes
+    );
+}
+
+#[test]
 fn only_an_unread_file_that_changes_the_result_is_reported() {
     let main = json!({"services": app("routers.site.rule=Host(`a.test`)")}).to_string();
     let guard = "services: {app: {deploy: {labels: [traefik.http.routers.site.middlewares=lan@file]}}}";
