@@ -63,7 +63,8 @@ impl Excerpt {
     pub fn push(&mut self, text: &str) {
         let text = without_controls(&without_colors(text));
         let line = shorten(text.trim().to_owned(), EXCERPT_LINE_BYTES);
-        if line.is_empty() {
+        // Python underlines the failing part of a line with carets.
+        if !line.contains(char::is_alphanumeric) || is_successful_request(&text) {
             return;
         }
         self.lines.retain(|earlier| *earlier != line);
@@ -94,6 +95,17 @@ impl Excerpt {
         }
         if quoted.is_empty() { quoted } else { heading + &quoted }
     }
+}
+
+/// Returns whether a line of an access log in the Common Log Format has a status below 400.
+fn is_successful_request(line: &str) -> bool {
+    let Some((_, rest)) = line.split_once(" HTTP/") else {
+        return false;
+    };
+    let mut words = rest.split(' ');
+    let ends_request = words.next().is_some_and(|version| version.ends_with('"'));
+    let status = words.next().and_then(|word| word.parse::<u16>().ok());
+    ends_request && status.is_some_and(|status| (100..400).contains(&status))
 }
 
 fn tells_of_error(line: &str) -> bool {

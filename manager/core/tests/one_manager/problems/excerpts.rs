@@ -107,6 +107,17 @@ fn an_access_log_does_not_hide_the_errors() {
 }
 
 #[test]
+fn successful_requests_and_underlines_are_not_quoted() {
+    let mut excerpt = Excerpt::default();
+    let kept = ["KeyError: 'id'", r#"10.0.0.2 - - "GET /cart HTTP/1.1" 500 -"#];
+    let dropped = ["    ^^^~~", r#"127.0.0.1 - - "GET /alive HTTP/1.1" 200 -"#];
+    for line in kept.iter().chain(&dropped) {
+        excerpt.push(line);
+    }
+    assert_eq!(excerpt.lines(), kept);
+}
+
+#[test]
 fn a_server_that_has_quit_is_quoted_and_gets_another_restart_condition() {
     let mut swarm = Swarm::new();
     add_channel(&mut swarm, true);
