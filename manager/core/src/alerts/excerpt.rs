@@ -2,7 +2,7 @@
 //! output may hold secrets. It is therefore read for each message, and never becomes part of a problem.
 
 use shoal_proto::model::{
-    Activity, DrillPlan, LogOptions, Problem, ProblemRecord, Rule, Service, ServiceId, Task, TaskId, TaskState,
+    Activity, DrillPlan, Id, LogOptions, Problem, ProblemRecord, Rule, Service, ServiceId, Task, TaskId, TaskState,
     Timestamp,
 };
 use shoal_syntax::colors::without_colors;
@@ -38,8 +38,11 @@ pub struct Excerpt {
 /// The end of a task's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogSource {
+    /// A placeholder if the task has been removed.
     pub service: ServiceId,
     pub task: TaskId,
+    /// Whether the task may have been removed, so that only its node's archive has the log.
+    may_be_archived: bool,
     /// When the problem was recorded or the task failed, so that a repeated message has the same lines.
     until: Timestamp,
 }
@@ -52,6 +55,8 @@ impl LogSource {
             stderr: true,
             until: Some(self.until),
             tail: Some(EXCERPT_LINES_READ),
+            // A task is searched by its ID, so the archives need no service name.
+            archive: self.may_be_archived.then(String::new),
             ..LogOptions::default()
         }
     }
@@ -122,6 +127,9 @@ pub(super) fn choose(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt>
     if problem.rule == Rule::DataCopyProblem {
         return of_backup_command(tables, problem);
     }
+    if let Some(excerpt) = of_release(tables, record) {
+        return Some(excerpt);
+    }
     let service = tables.service_named(&problem.subject.service)?;
     // A service with that name may since have been created in another stack.
     if service.spec.stack() != problem.subject.stack.as_deref() {
@@ -130,24 +138,29 @@ pub(super) fn choose(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt>
     let task = if [Rule::RouteErrors, Rule::RouteSlow].contains(&problem.rule) {
         serving_task(tables, service, problem)?
     } else if (Rule::OutOfMemory..=Rule::JobFailed).contains(&problem.rule) {
-        task_of_release(tables, service, problem).or_else(|| failed_task(tables, service, record))?
+        failed_task(tables, service, record)?
     } else {
         return None;
     };
+    Some(of_task(task, record))
+}
+
+fn of_task(task: &Task, record: &ProblemRecord) -> Excerpt {
     // A task that was waiting for its restart may have run and failed since the problem was recorded.
     let mut until = record.meta.created_at;
     if has_failed(task) {
         until = until.max(task.status.timestamp);
     }
-    Some(Excerpt {
+    Excerpt {
         name: task_name(task),
         source: Some(LogSource {
-            service: service.id,
+            service: task.service,
             task: task.id,
+            may_be_archived: record.problem.rule == Rule::ReleaseFailed,
             until,
         }),
         lines: Vec::new(),
-    })
+    }
 }
 
 /// Returns the running task that the probe has asked, or else any.
@@ -162,15 +175,33 @@ fn serving_task<'a>(tables: &'a Tables, service: &Service, problem: &Problem) ->
     running.max_by_key(|task| is_named(task)).map(AsRef::as_ref)
 }
 
-/// Returns the task that has failed a release. It need not have exited, and the revert has replaced it.
-fn task_of_release<'a>(tables: &'a Tables, service: &Service, problem: &Problem) -> Option<&'a Task> {
-    if problem.rule != Rule::ReleaseFailed {
+/// Quotes the task that has failed a release. It need not have exited. The revert has replaced it, or removed it if it
+/// belonged to a new service or a `pre_start` step.
+fn of_release(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt> {
+    let subject = &record.problem.subject;
+    if record.problem.rule != Rule::ReleaseFailed {
         return None;
     }
-    let revisions = tables.stack_revisions(service.spec.stack()?);
+    let revisions = tables.stack_revisions(subject.stack.as_deref()?);
     let failure = revisions.iter().rev().find_map(|revision| revision.failure.as_ref())?;
-    let task = tables.task(failure.task?)?;
-    (task.service == service.id).then_some(task)
+    // The stack is the subject if the revert has removed the service.
+    if !subject.service.is_empty() && failure.service != subject.service {
+        return None;
+    }
+    let id = failure.task?;
+    if let Some(task) = tables.task(id) {
+        return Some(of_task(task, record));
+    }
+    Some(Excerpt {
+        name: failure.service.clone(),
+        source: Some(LogSource {
+            service: ServiceId::from_random(0),
+            task: id,
+            may_be_archived: true,
+            until: record.meta.created_at,
+        }),
+        lines: Vec::new(),
+    })
 }
 
 /// Returns the last task that has run and failed or quit, of those that existed when the problem was recorded.

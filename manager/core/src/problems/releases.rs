@@ -267,9 +267,13 @@ fn describe_failed_service(tables: &Tables, revision: &StackRevision, failure: &
         cause = format!("{cause} Its release: {}.", changes(before, after));
     }
     // The revert removes a service that the release has created.
-    let logs = match tables.service_named(name) {
-        Some(_) => format!(", and `shoal service logs --since 24h {name}` the program's output"),
-        None => String::new(),
+    let logs = match (tables.service_named(name), failure.task) {
+        // The service's own log would bury the step's lines among those of its running tasks.
+        (_, Some(task)) if failure.reason.starts_with(PRE_START_STEP) => {
+            format!(", and `shoal service logs --since 24h {task}` the step's output")
+        }
+        (Some(_), _) => format!(", and `shoal service logs --since 24h {name}` the program's output"),
+        (None, _) => String::new(),
     };
     let up = entry
         .and_then(|entry| entry.after.as_deref())
@@ -427,6 +431,9 @@ pub(super) fn describe_closed_port(reason: &str) -> Option<String> {
     ))
 }
 
+/// Begins the reason of a release that one of those steps has failed.
+const PRE_START_STEP: &str = "pre_start step";
+
 /// Parts of the errors of a task whose image could not be pulled.
 const PULL_ERRORS: [&str; 6] = [
     "rejected the credentials",
@@ -448,7 +455,7 @@ fn has_failed_to_pull(tables: &Tables, failure: &ReleaseFailure) -> bool {
 fn describe_reason(tables: &Tables, failure: &ReleaseFailure) -> String {
     let name = &failure.service;
     let reason = &failure.reason;
-    let summary = if reason.starts_with("pre_start step") {
+    let summary = if reason.starts_with(PRE_START_STEP) {
         format!("A pre_start step of service {name} failed.")
     } else if reason.starts_with("timed out after") {
         format!("Service {name} was not ready within the release's timeout.")

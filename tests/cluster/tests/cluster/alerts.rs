@@ -68,6 +68,24 @@ fn check_logs_in_messages(swarm: &Swarm, receivers: &mut Receivers, image: &str)
     assert!(!without_logs.contains("no such table"), "{without_logs}");
 }
 
+/// The job of a `pre_start` step is removed when it fails, so only the node's archive has its log.
+fn check_log_of_failed_migration(swarm: &Swarm, receivers: &mut Receivers, image: &str) {
+    let (kind, ..) = CHANNELS[0];
+    let file = swarm.directory().join("compose.yaml");
+    let step = "{command: [sh, -c, 'echo duplicate column >&2; exit 1']}";
+    let web = format!("{{image: '{image}', command: sleep 1000, init: true, pre_start: [{step}]}}");
+    fs::write(&file, format!("name: shop\nservices: {{web: {web}}}")).unwrap();
+    let error = swarm.cli(0, &["up", "-f", &file.to_string_lossy()]).expect_failure();
+    assert!(error.contains("pre_start step 1/1"), "{error}");
+    receivers.wait_start(kind, "stack shop", &["\n| duplicate column"]);
+
+    let message = receivers.wait(kind, "stack shop", false);
+    let (_, rest) = message.split_once("shoal service logs --since 24h ").unwrap();
+    let task: String = rest.chars().take_while(char::is_ascii_alphanumeric).collect();
+    let logs = swarm.cli(0, &["service", "logs", "--since", "24h", &task]);
+    assert!(logs.err.contains("duplicate column"), "{logs:?}");
+}
+
 #[test]
 fn every_kind_of_channel_gets_a_crash_loop_and_its_end() {
     let mut swarm = Swarm::new(Client::Shoal, 1, 0);
@@ -89,6 +107,7 @@ fn every_kind_of_channel_gets_a_crash_loop_and_its_end() {
     }
     assert!(receivers.heartbeats() > 0);
     check_logs_in_messages(&swarm, &mut receivers, &image);
+    check_log_of_failed_migration(&swarm, &mut receivers, &image);
 
     let host = &swarm.hosts[0];
     let channels = swarm.cli_ok("alert ls --format json");

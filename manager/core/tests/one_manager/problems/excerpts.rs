@@ -7,7 +7,7 @@ use shoal_proto::model::{
 };
 
 use super::backups::{end_jobs, with_default_backups};
-use super::{SITE, Swarm, service, shop, with_routes};
+use super::{SITE, Swarm, in_stack, service, shop, with_routes};
 use crate::host::node;
 
 fn add_channel(swarm: &mut Swarm, quotes_logs: bool) {
@@ -80,6 +80,19 @@ fn the_quoted_log_reaches_the_failure_of_its_task() {
     let failed_at = swarm.host.plane.tables().task(source.task).unwrap().status.timestamp;
     assert!(failed_at > swarm.announced()[0].meta.created_at);
     assert_eq!(source.options().until, Some(failed_at));
+}
+
+#[test]
+fn a_task_that_a_revert_has_removed_is_quoted_from_the_archive() {
+    let mut swarm = Swarm::new();
+    swarm.release(in_stack("shop", "web", service("crash", 1)), true);
+    swarm.wait(200);
+    assert!(swarm.host.plane.tables().service_named("shop_web").is_none());
+    add_channel(&mut swarm, true);
+    let source = next_excerpt(&mut swarm).source.unwrap();
+    let revisions = swarm.host.plane.tables().stack_revisions("shop");
+    assert_eq!(revisions[0].failure.as_ref().unwrap().task, Some(source.task));
+    assert!(source.options().archive.is_some());
 }
 
 #[test]
