@@ -74,8 +74,7 @@ impl ErrorWatch {
             }
         }
         counts.retain(|_, count| *count >= LOGGED_ERROR_REPEATS);
-        // Lost data causes other errors, and has the most urgent fix.
-        let rank = |(error, count): &(LoggedError, usize)| (error.may_mean_lost_data(), *count);
+        let rank = |(error, count): &(LoggedError, usize)| (error.is_root_cause(), *count);
         let (error, _) = counts.into_iter().max_by_key(rank)?;
         Some(error)
     }

@@ -34,6 +34,8 @@ pub enum LoggedError {
     Unreachable,
     Certificate,
     Login,
+    /// PostgreSQL tells this only to its own log. Its client sees a wrong password.
+    ExpiredPassword,
     AccessRule,
     ConnectionLimit,
     PoolExhausted,
@@ -73,5 +75,11 @@ impl LoggedError {
     #[must_use]
     pub fn may_mean_lost_data(self) -> bool {
         matches!(self, Self::Schema | Self::MissingDatabase | Self::DamagedData)
+    }
+
+    /// Returns whether this error explains any other that is logged with it.
+    #[must_use]
+    pub fn is_root_cause(self) -> bool {
+        self.may_mean_lost_data() || self == Self::ExpiredPassword
     }
 }

@@ -99,6 +99,10 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (
+        LoggedError::ExpiredPassword,
+        &["has an expired password", "your password has expired"],
+    ),
+    (
         LoggedError::Login,
         &[
             "password authentication failed",
@@ -399,6 +403,10 @@ mod tests {
             (
                 r#"FATAL:  private key file "/run/secrets/key" has group or world access"#,
                 Some(LoggedError::KeyFileMode),
+            ),
+            (
+                r#"DETAIL:  User "app" has an expired password."#,
+                Some(LoggedError::ExpiredPassword),
             ),
             ("<HTTPError 401: 'Unauthorized'>", Some(LoggedError::ApiKey)),
             (r#""GET /account HTTP/1.1" 401 Unauthorized"#, None),

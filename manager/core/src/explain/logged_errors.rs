@@ -43,6 +43,8 @@ const FOR_CERTIFICATE: &str =
     "renew that server's certificate, or add its CA to the image; also check the node's clock";
 const FOR_LOGIN: &str = "make the service's password match the database's; a database keeps its first password until \
     ALTER USER changes it, whatever its variables say";
+const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the expiry for the user that the log names: \
+    ALTER ROLE NAME VALID UNTIL 'infinity' in PostgreSQL, or ALTER USER with a new password in MySQL";
 const FOR_ACCESS_RULE: &str =
     "let the user log in, and admit the whole subnet of the service's network, as in pg_hba.conf";
 const FOR_MISSING_DATABASE: &str =
@@ -97,6 +99,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Certificate => "that a server's certificate has expired or is not trusted",
         LoggedError::AccessRule => "that the database's access rules refuse the login",
         LoggedError::Login => "that the database rejects the user name or the password",
+        LoggedError::ExpiredPassword => "that the password of a database user has expired",
         LoggedError::ConnectionLimit => "that the database has reached its limit of connections",
         LoggedError::PoolExhausted => "that its connection pool is exhausted",
         LoggedError::ClosedConnection => "that it uses a connection that has been closed",
@@ -176,6 +179,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::ConnectionRefused => FOR_CONNECTION_REFUSED.to_owned(),
         LoggedError::Certificate => FOR_CERTIFICATE.to_owned(),
         LoggedError::Login => FOR_LOGIN.to_owned(),
+        LoggedError::ExpiredPassword => FOR_EXPIRED_PASSWORD.to_owned(),
         LoggedError::AccessRule => FOR_ACCESS_RULE.to_owned(),
         LoggedError::MissingDatabase => FOR_MISSING_DATABASE.to_owned(),
         LoggedError::Schema => FOR_SCHEMA.to_owned(),

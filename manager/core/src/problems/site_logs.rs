@@ -40,7 +40,8 @@ pub(super) fn logged_cause(
     let of_site = logged_by(check, site);
     // A database passes its errors on to its clients, so one that both log comes from the server.
     let comes_from_server = |error: LoggedError| {
-        of_site.is_none_or(|own| own.error == error || may_be_an_effect(own.error)) || error.may_mean_lost_data()
+        let explains_site = of_site.is_none_or(|own| own.error == error || may_be_an_effect(own.error));
+        explains_site || error.is_root_cause()
     };
     let of_server = servers
         .iter()
@@ -62,10 +63,12 @@ pub(super) fn logged_cause(
     } else {
         own_remedy(check.tables, link, error)
     };
+    // A server logs more about an error than it tells its client.
+    let best_informed = of_server.map_or(link.service, |logged| logged.link.service);
     let mut fix = format!(
         "{} {} has the details.",
         sentence(&remedy),
-        logs_command(&link.service.spec.name)
+        logs_command(&best_informed.spec.name)
     );
     if backup_may_help(error) && onset.is_some() {
         // If a server logs the error, another server's backup is of no use.
@@ -134,6 +137,7 @@ fn is_about_client(error: LoggedError) -> bool {
     matches!(
         error,
         LoggedError::Login
+            | LoggedError::ExpiredPassword
             | LoggedError::AccessRule
             | LoggedError::ConnectionLimit
             | LoggedError::MissingDatabase

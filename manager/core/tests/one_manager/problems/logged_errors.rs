@@ -111,6 +111,16 @@ fn the_fix_concerns_the_service_at_which_the_error_arises() {
             "shoal service logs --tail 20 shop_db",
         ),
         (
+            &[("shop_web", Login), ("shop_db", Login)],
+            "shop_web.1 reports that the database rejects",
+            "shoal service logs --tail 20 shop_db",
+        ),
+        (
+            &[("shop_web", Login), ("shop_db", LoggedError::ExpiredPassword)],
+            "shop_db.1 reports that the password of a database user has expired",
+            "shoal service logs --tail 20 shop_db",
+        ),
+        (
             &[("shop_web", Unknown), ("bank_db", SharedMemory)],
             "The program itself answers",
             logs,
