@@ -74,7 +74,11 @@ impl ErrorWatch {
             }
         }
         counts.retain(|_, count| *count >= LOGGED_ERROR_REPEATS);
-        let rank = |(error, count): &(LoggedError, usize)| (error.is_root_cause(), *count);
+        // One failed statement makes the rest of its transaction fail, so that error is often the most frequent.
+        let rank = |(error, count): &(LoggedError, usize)| {
+            let is_effect = *error == LoggedError::AbortedTransaction;
+            (error.is_root_cause(), !is_effect, *count)
+        };
         let (error, _) = counts.into_iter().max_by_key(rank)?;
         Some(error)
     }
@@ -131,6 +135,18 @@ mod tests {
         let retried =
             "connection refused\nconnected\nTraceback (most recent call last):\nKeyError: 'id'\n> connection refused";
         assert_eq!(last_error(&lines(retried)), None);
+    }
+
+    #[test]
+    fn a_cause_counts_before_its_more_frequent_effect() {
+        for (cause, effect) in [
+            (LoggedError::ExpiredPassword, LoggedError::Login),
+            (LoggedError::DuplicateKey, LoggedError::AbortedTransaction),
+        ] {
+            let mut errors = vec![(cause, Duration::ZERO); LOGGED_ERROR_REPEATS];
+            errors.extend([(effect, Duration::ZERO); 10]);
+            assert_eq!(ErrorWatch::default().most_frequent(&errors), Some(cause));
+        }
     }
 
     #[test]

@@ -57,6 +57,8 @@ pub enum LoggedError {
     /// A value does not meet a constraint, or does not fit its column.
     RefusedValue,
     Deadlock,
+    /// The program keeps using a transaction after one of its statements has failed.
+    AbortedTransaction,
     TransactionIds,
     ReadOnlyDatabase,
     CacheFull,

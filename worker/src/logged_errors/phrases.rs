@@ -196,6 +196,13 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (LoggedError::Deadlock, &["deadlock detected", "deadlock found when"]),
+    (
+        LoggedError::AbortedTransaction,
+        &[
+            "current transaction is aborted",
+            "until invalid transaction is rolled back",
+        ],
+    ),
     (LoggedError::TransactionIds, &["to avoid wraparound data loss"]),
     (
         LoggedError::ApiKey,

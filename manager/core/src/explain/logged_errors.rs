@@ -91,6 +91,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::ApiFailure => "that a server which it calls answers with a 5xx status",
         LoggedError::RefusedValue => "that the database refuses a value, because of a constraint or the column's type",
         LoggedError::Deadlock => "deadlocks in the database",
+        LoggedError::AbortedTransaction => "that it keeps using a database transaction that has failed",
         LoggedError::TransactionIds => "that PostgreSQL refuses writes, because it has run out of transaction IDs",
         LoggedError::NameLookup => "a host name that does not resolve",
         LoggedError::ConnectionRefused => "that a server refuses the connection",
@@ -157,6 +158,10 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
             format!("free the pool with {restart}; then look for a leak or slow queries, or enlarge the pool")
         }
         LoggedError::ClosedConnection => format!("make it connect again with {restart}"),
+        LoggedError::AbortedTransaction => format!(
+            "give it new connections with {restart}; then correct the statement that failed first, and make the program \
+             roll back after an error"
+        ),
         LoggedError::DataInUse => for_data_in_use(spec),
         LoggedError::EmptyLockFile => for_empty_lock_file(spec, slot),
         LoggedError::Unknown => format!("read `shoal service logs {name}`"),

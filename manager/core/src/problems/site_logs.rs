@@ -111,7 +111,10 @@ pub(super) fn rules_out_restart(error: LoggedError) -> bool {
 
 /// Returns whether a site may log this only because it has failed, as for a missing error page.
 fn may_be_an_effect(error: LoggedError) -> bool {
-    matches!(error, LoggedError::ApiFailure | LoggedError::MissingFile)
+    matches!(
+        error,
+        LoggedError::ApiFailure | LoggedError::MissingFile | LoggedError::AbortedTransaction
+    )
 }
 
 /// Returns `None` if the errors may have begun in the log of the task's predecessor.
@@ -146,6 +149,7 @@ fn is_about_client(error: LoggedError) -> bool {
             | LoggedError::DuplicateKey
             | LoggedError::RefusedValue
             | LoggedError::Deadlock
+            | LoggedError::AbortedTransaction
             | LoggedError::Lock
             | LoggedError::QueryTimeout
             | LoggedError::ReadOnlyDatabase
