@@ -26,6 +26,8 @@ pub enum LoggedError {
     Configuration,
     MissingVariable,
     MissingFile,
+    /// The missing file is in `/run/secrets`.
+    MissingSecret,
     PidFile,
 
     // Its connections to servers

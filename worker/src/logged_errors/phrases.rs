@@ -328,6 +328,10 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "data directory *has wrong ownership",
         ],
     ),
+    (
+        LoggedError::MissingSecret,
+        &["/run/secrets/*no such file", "no such file or directory*/run/secrets/"],
+    ),
     // Not the C library's text alone, which a web server logs for each page that it lacks.
     (
         LoggedError::MissingFile,
@@ -346,7 +350,10 @@ pub(super) fn recognize(line: &str) -> Option<LoggedError> {
         .iter()
         .find(|(_, phrases)| phrases.iter().any(|phrase| find_phrase(&line, phrase).is_some()))?;
     // Programs warn of the optional settings that they lack.
-    let may_be_optional = matches!(error, LoggedError::MissingVariable | LoggedError::MissingFile);
+    let may_be_optional = matches!(
+        error,
+        LoggedError::MissingVariable | LoggedError::MissingFile | LoggedError::MissingSecret
+    );
     if may_be_optional && line.contains("warn") {
         return None;
     }
@@ -414,6 +421,14 @@ mod tests {
             (
                 r#"DETAIL:  User "app" has an expired password."#,
                 Some(LoggedError::ExpiredPassword),
+            ),
+            (
+                "FileNotFoundError: [Errno 2] No such file or directory: '/run/secrets/mail_key'",
+                Some(LoggedError::MissingSecret),
+            ),
+            (
+                "open /run/secrets/key: no such file or directory",
+                Some(LoggedError::MissingSecret),
             ),
             ("<HTTPError 401: 'Unauthorized'>", Some(LoggedError::ApiKey)),
             (r#""GET /account HTTP/1.1" 401 Unauthorized"#, None),

@@ -5,7 +5,7 @@
 
 use shoal_proto::model::{LoggedError, ServiceMode, ServiceSpec, UpdateOrder};
 
-use super::remedies::{fresh_container, in_compose_file, more_processes};
+use super::remedies::{fresh_container, in_compose_file, more_processes, up_command};
 use crate::names::shell_word;
 
 /// The lowest limit of open files that a remedy advises. It is the kernel's default hard limit, which any node can grant.
@@ -85,6 +85,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Configuration => "an error in a configuration file",
         LoggedError::MissingVariable => "that an environment variable is not set",
         LoggedError::MissingFile => "a missing file",
+        LoggedError::MissingSecret => "that a file in /run/secrets does not exist",
         LoggedError::PidFile => "that it finds the PID file of another run, which a killed program leaves behind",
         LoggedError::ApiKey => "that a server which it calls rejects its API key or password",
         LoggedError::ApiQuota => "that an API which it calls refuses further requests with status 429",
@@ -147,6 +148,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
             in_compose_file(spec, "environment.NAME", "VALUE")
         ),
         LoggedError::MissingFile => for_missing_file(spec),
+        LoggedError::MissingSecret => for_missing_secret(spec),
         LoggedError::Unreachable => for_unreachable_server(spec, &restart),
         LoggedError::WrongKeyType => FOR_WRONG_KEY_TYPE.to_owned(),
         LoggedError::PidFile => for_pid_file(spec, slot),
@@ -250,6 +252,17 @@ fn for_missing_file(spec: &ServiceSpec) -> String {
          container, {} brings it back; if the image lacks it, correct the image",
         fresh_container(spec)
     )
+}
+
+fn for_missing_secret(spec: &ServiceSpec) -> String {
+    let how = match spec.stack() {
+        Some(_) => format!(
+            "list it under this service's secrets in the Compose file, and run `{}` in the project's directory",
+            up_command(spec)
+        ),
+        None => format!("run `shoal service update --secret-add NAME {}`", spec.name),
+    };
+    format!("give the service the secret that the log names: {how}; if it has that secret, correct the path")
 }
 
 /// A program that reaches the default limit almost certainly leaks.
