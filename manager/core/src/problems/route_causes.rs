@@ -180,13 +180,15 @@ impl Evidence {
         let servers = servers_in_stack(check.tables, service);
         let mut leads = Vec::from_iter(mount_cause(check, service, &servers));
         let has_mount_fault = !leads.is_empty();
+        let logged = logged_cause(check, service, &servers, onset);
+        let error = logged.as_ref().map(|logged| logged.error);
         match activity {
+            // A database ends a deadlock by itself, so its sessions would show nothing.
+            Activity::Waiting(..) if error == Some(LoggedError::Deadlock) => {}
             Activity::Waiting(cause, fix) => leads.push((cause, fix)),
             Activity::Busy if fault == Some(ProbeFault::Timeout) => leads.push(for_busy_site(service, url)),
             Activity::Paused(..) | Activity::Busy | Activity::Unknown => {}
         }
-        let logged = logged_cause(check, service, &servers, onset);
-        let error = logged.as_ref().map(|logged| logged.error);
         let repeats_mount_fault =
             has_mount_fault && matches!(error, Some(LoggedError::NoSpace | LoggedError::ReadOnlyFiles));
         if let Some(logged) = logged
