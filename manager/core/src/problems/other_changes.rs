@@ -1,8 +1,8 @@
 //! Finds a change other than a release shortly before a service began to fail: a restore of its data, or a scaling, a
-//! restart or a move of its tasks. No rollback undoes these.
+//! restart or a move of its tasks, or a job's run on its files. No rollback undoes these.
 
 use shoal_proto::model::{Activity, Node, Service, Task, TaskState, Timestamp, short_container_id};
-use shoal_syntax::label::COMPOSE_CONTAINER;
+use shoal_syntax::label::{COMPOSE_CONTAINER, STOPPED};
 
 use super::check::sentence;
 use super::task_fixes::logs_command;
@@ -11,7 +11,7 @@ use crate::explain::remedies::in_compose_file;
 use crate::limits::{RESTORE_ERRORS_LEAD, ROUTE_DOWN_DELAY, ROUTE_RELEASE_PROVEN, SLOW_START};
 use crate::names::{display_name, node_name, task_name, utc};
 use crate::predicates::{accepts_tasks, has_failed, is_live};
-use crate::store::mounts::{local_mounts, writes_local_data};
+use crate::store::mounts::{data_paths, local_mounts, writes_local_data, written_volumes};
 use crate::store::{Slot, Tables};
 use crate::volumes::records;
 
@@ -116,6 +116,41 @@ fn predecessor_with_files<'a>(tables: &'a Tables, task: &Task) -> Option<&'a Tas
     let earlier = history.into_iter().take_while(|other| other.id != task.id).last()?;
     let has_run = earlier.status.container_id.is_some() && earlier.meta.created_at + SLOW_START < task.meta.created_at;
     (has_run && earlier.spec.container.image == container.image).then_some(earlier)
+}
+
+/// Returns the cause and the fix if a job of the stack that writes to one of the site's volumes or host paths has run
+/// shortly before `since`.
+pub(super) fn job_on_same_files(tables: &Tables, site: &Service, since: Timestamp) -> Option<(String, String)> {
+    let sources = |service: &Service| -> Vec<String> {
+        let task = &service.spec.task;
+        written_volumes(task)
+            .chain(data_paths(task))
+            .map(str::to_owned)
+            .collect()
+    };
+    let of_site = sources(site);
+    for job in tables.stack_services(site.spec.stack()?) {
+        if !job.spec.mode.is_job() || job.spec.is_one_off() {
+            continue;
+        }
+        let shared = sources(job).into_iter().find(|source| of_site.contains(source));
+        let starts = tables.service_tasks(job.id).map(|task| task.meta.created_at);
+        let last_start = starts.filter(|at| is_shortly_before(*at, since)).max();
+        let Some((shared, at)) = shared.zip(last_start) else {
+            continue;
+        };
+        let name = &job.spec.name;
+        let cause = format!(
+            "This began after job {name}, which also writes to {shared}, ran at {}.",
+            utc(at)
+        );
+        let fix = format!(
+            "If {name} has removed or changed the site's files, correct it, or its next run does the same. Until then, \
+             stop it with `shoal service update --label-add {STOPPED}=true {name}`."
+        );
+        return Some((cause, fix));
+    }
+    None
 }
 
 /// A restart gives a service whose image is not pinned whatever its tag names by then.

@@ -12,7 +12,7 @@ use super::dependencies::{
     Dependencies, needed_in_stack, removed_dependency, removed_external, servers_in_stack, without_tasks,
 };
 use super::disks;
-use super::other_changes::{change_before, change_besides_restart, replaced_container};
+use super::other_changes::{change_before, change_besides_restart, job_on_same_files, replaced_container};
 use super::probes::FailingProbe;
 use super::reverts::incomplete_revert;
 use super::rollbacks::{
@@ -165,6 +165,8 @@ struct Evidence {
     /// The causes and their fixes.
     leads: Vec<(String, String)>,
     rules_out_restart: bool,
+    /// The known error in the logs.
+    error: Option<LoggedError>,
 }
 
 impl Evidence {
@@ -199,6 +201,7 @@ impl Evidence {
         Self {
             leads,
             rules_out_restart: has_mount_fault || error.is_some_and(rules_out_restart),
+            error,
         }
     }
 }
@@ -212,6 +215,13 @@ fn lesser_suspect(
     onset: Timestamp,
     evidence: &Evidence,
 ) -> Option<(String, String)> {
+    if matches!(
+        evidence.error,
+        Some(LoggedError::MissingFile | LoggedError::FilePermission)
+    ) && let Some(job) = job_on_same_files(tables, service, onset)
+    {
+        return Some(job);
+    }
     if evidence.rules_out_restart {
         let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
         return services.find_map(|service| change_besides_restart(tables, service, onset));

@@ -2,7 +2,7 @@
 
 use shoal_proto::model::{
     ControlRequest, HealthReport, LoggedError, MountFault, MountFaultKind, NetworkSpec, ProbeFault, ProbeFinding,
-    Problem, TaskActivity, TaskExit, TaskLoad, TaskState, TaskStatus, Timestamp, Ulimit,
+    Problem, ServiceMode, TaskActivity, TaskExit, TaskLoad, TaskState, TaskStatus, Timestamp, Ulimit,
 };
 
 use super::advice::probed;
@@ -43,7 +43,9 @@ fn fail_after(change: fn(&mut Swarm), logs: &[(&str, LoggedError)], mount_fault:
     swarm.host.request(ControlRequest::CreateNetwork { spec }).unwrap();
     let in_shop = |name| attached(name, on_manager(in_stack("shop", name, service(name, 1))));
     swarm.create(with_volume(in_shop("db")));
-    swarm.create(probed(in_shop("web")));
+    let mut site = probed(with_volume(in_shop("web")));
+    site.task.container.env.push("DATABASE_HOST=db".to_owned());
+    swarm.create(site);
     swarm.wait(1000);
     change(&mut swarm);
     for _ in 0..80 {
@@ -163,6 +165,33 @@ fn a_restart_is_no_suspect_for_damaged_data() {
     for (error, is_suspect) in [(LoggedError::ClosedConnection, true), (LoggedError::DamagedData, false)] {
         let problem = fail_after(restart, &[("shop_db", error)], None);
         assert_eq!(problem.cause.contains("was restarted"), is_suspect, "{problem:?}");
+    }
+}
+
+#[test]
+fn a_job_on_the_same_volume_is_a_suspect_for_a_missing_file() {
+    let run_job: fn(&mut Swarm) = |swarm| {
+        let tables = swarm.host.plane.tables();
+        let mut job = on_manager(in_stack("shop", "tidy", service("done", 1)));
+        job.task.container.mounts = tables
+            .service_named("shop_web")
+            .unwrap()
+            .spec
+            .task
+            .container
+            .mounts
+            .clone();
+        job.mode = ServiceMode::ReplicatedJob {
+            max_concurrent: 1,
+            total_completions: 1,
+        };
+        swarm.create(job);
+        swarm.wait(20);
+    };
+    for (error, is_suspect) in [(LoggedError::MissingFile, true), (LoggedError::ApiKey, false)] {
+        let problem = fail_after(run_job, &[("shop_web", error)], None);
+        let is_named = problem.cause.contains("job shop_tidy, which also writes to");
+        assert_eq!(is_named, is_suspect, "{problem:?}");
     }
 }
 
