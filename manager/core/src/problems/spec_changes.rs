@@ -169,7 +169,13 @@ fn changed_environment(old: &[String], new: &[String]) -> String {
     let has_variable = |entries: &[String], name| entries.iter().any(|entry| variable_name(entry) == Some(name));
     let mut parts = Vec::new();
     for name in only_in(old, new).filter_map(|entry| variable_name(entry)) {
-        let verb = if has_variable(new, name) { "set" } else { "removed" };
+        let verb = if new.contains(&format!("{name}=")) {
+            "emptied"
+        } else if has_variable(new, name) {
+            "set"
+        } else {
+            "removed"
+        };
         parts.push(format!("{verb} {name}"));
     }
     for name in only_in(new, old).filter_map(|entry| variable_name(entry)) {
@@ -249,6 +255,7 @@ mod tests {
         let list = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         for (old, new, expected) in [
             ("A=1 B=1 C=1", "B=2 C=1 D=1", "environment [removed A, set B, added D]"),
+            ("KEY=1", "KEY=", "environment [emptied KEY]"),
             ("", "hunter2 aHVudGVyMg==", "environment"),
             (
                 "",
