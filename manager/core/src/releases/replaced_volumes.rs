@@ -33,9 +33,13 @@ pub(crate) fn replaced_volumes(before: &ServiceSpec, after: &ServiceSpec) -> Vec
                 after.name, mount.target
             ));
         } else if !mounts_after.iter().any(|other| volume_name(other) == Some(old)) {
+            let effect = match successor.map(|mount| &mount.kind) {
+                Some(MountKind::Bind { .. }) => "but a host path, which has that data only if you have copied it",
+                Some(_) | None => "and starts without that data",
+            };
             changes.push(format!(
-                "{} no longer gets the volume {old} at {}, and starts without that data; the volume is kept, so \
-                 mount it again if the program needs it",
+                "{} no longer gets the volume {old} at {}, {effect}; the volume is kept, so mount it again if the \
+                 program needs it",
                 after.name, mount.target
             ));
         }
