@@ -373,6 +373,28 @@ fn each_replica_gets_one_scheduled_backup_a_minute_and_one_at_a_time() {
     );
 }
 
+/// Starts the service with a schedule, and makes a backup.
+fn start_with_schedule(schedule: &str) -> Swarm {
+    let spec = labelled(&[BACKUPS, &[("shoal.backup.schedule", schedule)]].concat());
+    let mut swarm = start(9, spec, "");
+    perform(&mut swarm, BackupAction::Backup, Activity::Backup);
+    swarm
+}
+
+#[test]
+fn a_restore_does_not_choose_the_scheduled_backup_that_was_in_progress() {
+    let mut swarm = start_with_schedule("* * * * *");
+    swarm.wait_until("a backup is in progress", |swarm| {
+        backup_record(swarm).is_some_and(|record| record.job(Activity::Backup).is_some())
+    });
+    let latest = backup_record(&swarm).unwrap().backup.as_ref().unwrap().at;
+    assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored the backup");
+    assert_eq!(backup_record(&swarm).unwrap().backup.as_ref().unwrap().at, latest);
+    swarm.wait_until("the backup is made again", |swarm| {
+        backup_record(swarm).is_some_and(|record| record.backup.as_ref().unwrap().at > latest)
+    });
+}
+
 #[test]
 fn a_verified_backup_in_a_new_location_ends_the_problem_of_a_damaged_one() {
     let mut swarm = start(10, labelled(BACKUPS), "");

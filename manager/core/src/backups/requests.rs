@@ -350,6 +350,9 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     };
     switch::check_can_commit(&draft.slot, &draft.record, &planned)?;
     sharers::check_no_failover_first(draft, &planned)?;
+    if at.is_none() && draft.record.backup.is_some() {
+        withdraw_scheduled_backup(draft);
+    }
     draft.add_job(
         node,
         DataWork::Restore {
@@ -360,6 +363,13 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     );
     switch::begin(draft, planned);
     Ok(())
+}
+
+/// A restore would wait for this backup and then choose it, although it has the very data that the user wants to
+/// replace. It stays due, so it is made again after the restore.
+fn withdraw_scheduled_backup(draft: &mut Draft<'_>) {
+    let is_scheduled = |job: &DataJob| matches!(job.work, DataWork::Backup { is_scheduled: true, .. });
+    draft.record.jobs.retain(|job| !is_scheduled(job));
 }
 
 /// Fails every activity in progress with this reason. The jobs that publish or delete a copy stay.
