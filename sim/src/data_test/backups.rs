@@ -395,6 +395,45 @@ fn a_restore_does_not_choose_the_scheduled_backup_that_was_in_progress() {
     });
 }
 
+fn backup_failures(swarm: &Swarm) -> u32 {
+    backup_record(swarm).unwrap().outcomes[&Activity::Backup].failures
+}
+
+fn set_storage_full(swarm: &mut Swarm, is_full: bool) {
+    for host in &mut swarm.world.hosts {
+        host.kernel.data.is_storage_full = is_full;
+    }
+}
+
+/// Makes the storage refuse backups until the next retry is minutes away, and then repairs it.
+fn fail_backups_for_minutes(swarm: &mut Swarm) {
+    set_storage_full(swarm, true);
+    for _ in 0..200 {
+        if backup_failures(swarm) < 8 {
+            swarm.run_for(seconds(5));
+        }
+    }
+    assert_eq!(backup_failures(swarm), 8);
+    set_storage_full(swarm, false);
+}
+
+#[test]
+fn the_backoff_of_failed_backups_ends_at_the_next_scheduled_time() {
+    let mut swarm = start_with_schedule("* * * * *");
+    fail_backups_for_minutes(&mut swarm);
+    swarm.run_for(seconds(70));
+    assert_eq!(backup_failures(&swarm), 0);
+}
+
+#[test]
+fn a_restore_ends_the_backoff_of_failed_backups() {
+    let mut swarm = start_with_schedule("*/10 * * * *");
+    fail_backups_for_minutes(&mut swarm);
+    perform(&mut swarm, RESTORE, Activity::Restore);
+    swarm.run_for(seconds(20));
+    assert_eq!(backup_failures(&swarm), 0);
+}
+
 #[test]
 fn a_verified_backup_in_a_new_location_ends_the_problem_of_a_damaged_one() {
     let mut swarm = start(10, labelled(BACKUPS), "");

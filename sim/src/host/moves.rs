@@ -55,6 +55,8 @@ pub(crate) struct HostData {
     pub(crate) set_aside: Vec<(String, Content)>,
     /// The backups that this host has made, each with its subject and time. Every host can read them at any time.
     pub(crate) backups: Vec<(String, Timestamp, Copies)>,
+    /// Whether this host's backups fail.
+    pub(crate) is_storage_full: bool,
 }
 
 /// A container's use of a volume.

@@ -94,6 +94,7 @@ impl<S: Scenario> World<S> {
             }
             // This only checks that the original volumes still exist, which the snapshot shows.
             DataWork::Confirm { .. } => drop(snapshot?),
+            DataWork::Backup { .. } if host.kernel.data.is_storage_full => return Err("the storage is full"),
             DataWork::Backup { .. } => {
                 let time = job.issued_at.unwrap_or_default();
                 host.kernel.data.backups.push((subject.clone(), time, snapshot?));

@@ -181,7 +181,14 @@ fn schedule_backup(draft: &mut Draft<'_>, node: NodeId, wall: Timestamp) {
         .get(&Activity::Backup)
         .is_none_or(|last| draft.now >= last.at + DATA_JOB_RETRY);
     let is_wanted = is_due || first_backup::is_due(draft) || first_backup::follows_restore(draft);
-    if is_wanted && has_paused && draft.may_begin(Activity::Backup, BACKUP_BACKOFF) {
+    let next_after_attempt = |at: Timestamp| schedule.after(wall_time(draft, at, wall));
+    let last_attempt = draft.record.outcomes.get(&Activity::Backup).map(|last| last.at);
+    // A backoff delays neither the next scheduled backup nor that of new data.
+    let ends_backoff = last_attempt
+        .is_some_and(|at| next_after_attempt(at).is_some_and(|due| due <= wall) || was_replaced_after(draft, at));
+    let is_idle = draft.record.job(Activity::Backup).is_none();
+    let may_begin = draft.may_begin(Activity::Backup, BACKUP_BACKOFF) || (ends_backoff && is_idle);
+    if is_wanted && has_paused && may_begin {
         let trees = draft.slot.trees_on(node);
         let may_begin_series = may_begin_series(draft, node, &trees);
         // The flag is part of format version 12, so it stays unset while a manager cannot read that version.
@@ -195,6 +202,14 @@ fn schedule_backup(draft: &mut Draft<'_>, node: NodeId, wall: Timestamp) {
             trees,
         );
     }
+}
+
+/// Returns whether a restore or a failover has replaced the slot's data after `at`.
+fn was_replaced_after(draft: &Draft<'_>, at: Timestamp) -> bool {
+    [Activity::Restore, Activity::Failover].iter().any(|activity| {
+        let outcome = draft.record.outcomes.get(activity);
+        outcome.is_some_and(|outcome| outcome.failures == 0 && outcome.at > at)
+    })
 }
 
 /// Returns whether a scheduled backup may go ahead even if its data has another identity than the earlier backups.
