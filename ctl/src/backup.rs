@@ -248,8 +248,8 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
         && let Some(backup) = slot.backup.as_ref().filter(|backup| backup.contents.len() > 1)
     {
         note(&escape::line(&format!(
-            "The backups of {} hold {}. The restore replaces them for every service that uses them, except for a volume \
-             that has moved with another service.",
+            "The latest backup of {} holds {}. The restore replaces what its backup holds for every service that uses \
+             it, except for a volume that has moved with another service.",
             slot.subject,
             backup.contents.join(", ")
         )));

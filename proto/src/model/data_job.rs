@@ -209,6 +209,9 @@ pub struct SnapshotOptions {
 }
 
 impl SnapshotOptions {
+    /// The first words of [`Self::left_out_warning`].
+    pub const LEFT_OUT: &str = "snapshots leave out";
+
     /// Returns a warning about the writable mounts that no snapshot holds, given their `targets`. The user has chosen
     /// to leave out those in `skipped`, so they cause no warning.
     #[must_use]
@@ -216,8 +219,9 @@ impl SnapshotOptions {
         targets.retain(|target| !skipped.iter().any(|path| Path::new(path) == Path::new(target)));
         (!targets.is_empty()).then(|| {
             format!(
-                "snapshots leave out {}: mount a named local volume there, list a bind mount in the label \
+                "{} {}: mount a named local volume there, list a bind mount in the label \
                  {SNAPSHOT_BINDS}, or list what needs no copy in {SNAPSHOT_SKIP}",
+                Self::LEFT_OUT,
                 targets.join(", ")
             )
         })

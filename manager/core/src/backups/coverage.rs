@@ -95,6 +95,8 @@ fn record_gap(tables: &Tables, record: &BackupRecord) -> &'static str {
         "the attempt to back it up failed: remove the cause, and run shoal backup create --all"
     } else if record.home.is_some_and(|home| !is_up(tables, home)) {
         "its node is down, and no backup is on record: shoal backup ls shows whether its repository has an earlier one"
+    } else if lost::has_rejected_last_backup(record) {
+        "a recovery would not use the backups that the last restore has passed over: run shoal backup create --all"
     } else {
         "no backup holds it yet: run shoal backup create --all"
     }

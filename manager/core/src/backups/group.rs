@@ -78,7 +78,7 @@ impl<'a> BackedUpSlot<'a> {
     }
 
     /// Describes data of the group that its snapshots leave out, although the user has not chosen that.
-    pub(super) fn left_out_of_group(&self) -> Option<String> {
+    pub(crate) fn left_out_of_group(&self) -> Option<String> {
         // `foreign` lists the members that the user who deployed this service has no right to copy.
         if let Some(name) = self.foreign.first() {
             return Some(format!(
@@ -95,8 +95,8 @@ impl<'a> BackedUpSlot<'a> {
             ));
         }
         Some(format!(
-            "snapshots leave out {} of {}, so the group cannot change nodes: list it in that service's label \
-             {SNAPSHOT_BINDS}, or in {SNAPSHOT_SKIP} if it needs no copy",
+            "snapshots leave out {} of {}, so it has no copy, and the group cannot change nodes: list it in that \
+             service's label {SNAPSHOT_BINDS}, or in {SNAPSHOT_SKIP} if it needs no copy",
             mount.target, spec.name
         ))
     }

@@ -94,11 +94,14 @@ fn exit_code(error: &str) -> Option<i32> {
     code.parse().ok()
 }
 
+/// A shell's exit code if it does not find a program.
+pub(super) const COMMAND_NOT_FOUND: i32 = 127;
+
 /// Describes the failure of a service's command without its output.
 pub(super) fn describe_command_exit(code: i32) -> String {
     let meaning = match code {
         126 => ", so its program is not executable",
-        127 => ", so the image lacks its program",
+        COMMAND_NOT_FOUND => ", so the image lacks its program",
         _ => "",
     };
     format!("The service's shoal.backup.command or shoal.snapshot.command exited with code {code}{meaning}.")

@@ -12,8 +12,8 @@ use shoal_proto::model::{
 };
 
 use super::backup_failures::{
-    BackupFailure, describe_command_exit, describe_freeze_limit, for_missing_service_repositories, freeze_advice,
-    is_damaged, repository_advice,
+    BackupFailure, COMMAND_NOT_FOUND, describe_command_exit, describe_freeze_limit, for_missing_service_repositories,
+    freeze_advice, is_damaged, repository_advice,
 };
 use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, sentence, subject};
 use super::error_remedies::{remedy_in, with_remedy};
@@ -349,6 +349,8 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
         "has succeeded with a warning"
     } else if failure == Some(BackupFailure::LostFiles) || (activity == Activity::Backup && is_damaged(record)) {
         "is damaged"
+    } else if slot.left_out_of_group().is_some_and(|gap| gap == description) {
+        "is incomplete"
     } else {
         "is late or has failed"
     };
@@ -468,6 +470,11 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
         (
             SEE_STATUS.to_owned(),
             "The next backup without a warning ends this. To make one now,",
+        )
+    } else if failure == Some(BackupFailure::Command(COMMAND_NOT_FOUND)) {
+        (
+            "Add that program to the image, or correct the label, and deploy the service.".to_owned(),
+            "Then",
         )
     } else if failure == Some(BackupFailure::Storage) {
         (format!("{CHECK_STORAGE} {SEE_STATUS}"), "Remove the cause, then")

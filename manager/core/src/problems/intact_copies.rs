@@ -1,7 +1,7 @@
 //! Describes the problems of a backup or a standby copy that has succeeded: the data has shrunk, or the standby copy's
 //! node may not run the task. `data` describes the copies that are late or have failed.
 
-use shoal_proto::model::{Activity, BackupRecord};
+use shoal_proto::model::{Activity, BackupRecord, SnapshotOptions};
 
 use super::task_fixes::for_waiting;
 use crate::backups::unusable_standby;
@@ -11,8 +11,19 @@ use crate::volumes::backed_up::BackedUpSlot;
 
 /// Returns the title and the fix if the last backup has found the data much smaller than an earlier one.
 pub(super) fn shrunk_data(record: &BackupRecord) -> Option<(String, String)> {
-    let larger_backup_at = record.outcomes.get(&Activity::Backup)?.details.shrunk_since?;
+    let details = &record.outcomes.get(&Activity::Backup)?.details;
+    let larger_backup_at = details.shrunk_since?;
     let subject = record.subject();
+    if details.warning.contains(SnapshotOptions::LEFT_OUT) {
+        let title = format!("The backup of {subject} leaves out a mount, and has shrunk to half or less");
+        let fix = format!(
+            "If you have moved data to that mount, nothing is lost: include it as the cause says, and run `shoal backup \
+             create {subject}`. Only if data is missing, run `shoal backup restore {subject} --at {}`, which sets the \
+             present files aside.",
+            utc(larger_backup_at)
+        );
+        return Some((title, fix));
+    }
     let title = format!("The data of {subject} has shrunk to half or less");
     let fix = format!(
         "If that is a loss, first stop or undo what has deleted the data, such as a job or a release. Then run \

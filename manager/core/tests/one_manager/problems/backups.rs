@@ -4,8 +4,8 @@ use shoal_manager_core::Input;
 use shoal_manager_core::backups::warnings;
 use shoal_proto::model::{
     Activity, ActorKind, BackupAction, ControlRequest, DataIdentity, DataJobReport, DataJobReports, DataJobSuccess,
-    Departure, MountKind, NodePressure, Rotation, Rule, SecretOrConfigKind, SecretOrConfigSpec, Severity, Timestamp,
-    VolumeReport, VolumeStorage,
+    Departure, MountKind, NodePressure, Rotation, Rule, SecretOrConfigKind, SecretOrConfigSpec, Severity,
+    SnapshotOptions, Timestamp, VolumeReport, VolumeStorage,
 };
 
 use super::causes::{expect, labelled};
@@ -577,6 +577,21 @@ fn the_advice_for_shrunk_data_restores_the_larger_backup() {
     let fix = &swarm.announced()[0].problem.fix;
     let restore = "shoal backup restore shop_db.1 --at 2020-09-13T12:26:40Z";
     assert_eq!(fix.split('`').nth(1), Some(restore), "{fix}");
+}
+
+#[test]
+fn data_that_a_backup_leaves_out_is_not_called_deleted() {
+    let mut swarm = with_default_backups();
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    let shrunk = DataJobSuccess {
+        warning: SnapshotOptions::left_out_warning(&[], vec!["/uploads"]).unwrap(),
+        shrunk_since: Some(Timestamp(1_600_000_000_000_000_000)),
+        ..DataJobSuccess::default()
+    };
+    end_jobs(&mut swarm, Ok(shrunk));
+    swarm.assert_outage("The backup of shop_db.1 leaves out a mount");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert_eq!(fix.split('`').nth(1), Some("shoal backup create shop_db.1"), "{fix}");
 }
 
 #[test]
