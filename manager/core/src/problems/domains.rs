@@ -1,5 +1,5 @@
 //! Notices when DNS stops sending the visitors of a probed domain to the swarm. A probe cannot, because it goes
-//! straight to a proxy.
+//! straight to a proxy. The record may have changed, or its node may have stopped serving routes.
 //!
 //! Only a change counts: an address outside the swarm may be a load balancer's, or a node's public one. A change may
 //! also be intended, so it gives an event and no open problem. The answers are kept in the leader's memory.
@@ -7,13 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use shoal_proto::model::{FloatingStatus, Problem, Rule, Severity, Timestamp};
+use shoal_proto::model::{FloatingStatus, NodeId, Problem, ProxySettings, Rule, Severity, Timestamp};
 
 use super::check::problem;
 use super::routes::host_subject;
 use crate::alerts::delay_cap;
 use crate::limits::{DOMAIN_LOOKUP_INTERVAL, DOMAIN_LOOKUP_PERIOD, DOMAIN_LOOKUPS_MAX, DOMAIN_REPAIRED_AFTER};
-use crate::names::name_list;
+use crate::names::{display_name, name_list};
+use crate::routes;
 use crate::store::Tables;
 
 /// What the leader knows of the probed domains.
@@ -35,6 +36,41 @@ struct Domain {
     announced: BTreeSet<IpAddr>,
     /// When the domain last had one of them.
     announced_seen_at: Timestamp,
+    /// The nodes to which the last answer led, and which served routes then.
+    proxies: Vec<Proxy>,
+}
+
+#[derive(Debug)]
+struct Proxy {
+    node: NodeId,
+    name: String,
+    address: IpAddr,
+}
+
+impl Proxy {
+    /// Returns those of the nodes that serve routes that have one of the addresses.
+    fn at(tables: &Tables, addresses: &BTreeSet<IpAddr>) -> Vec<Self> {
+        let settings = routes::settings(tables);
+        let mut proxies = Vec::new();
+        for node in tables.nodes() {
+            if let Ok(address) = node.data_path_address.parse()
+                && addresses.contains(&address)
+                && routes::is_selected(&settings, node)
+            {
+                proxies.push(Self {
+                    node: node.id,
+                    name: display_name(node),
+                    address,
+                });
+            }
+        }
+        proxies
+    }
+
+    fn still_serves(&self, tables: &Tables, settings: &ProxySettings) -> bool {
+        let node = tables.node(self.node);
+        node.is_some_and(|node| routes::is_selected(settings, node))
+    }
 }
 
 impl Domains {
@@ -51,6 +87,12 @@ impl Domains {
             }
         }
         let mut due: Vec<(&String, &mut Domain)> = self.known.iter_mut().collect();
+        let settings = routes::settings(tables);
+        for (_, domain) in &mut due {
+            if !domain.proxies.iter().all(|proxy| proxy.still_serves(tables, &settings)) {
+                domain.next_lookup = domain.next_lookup.min(now);
+            }
+        }
         due.retain(|(_, domain)| domain.next_lookup <= now);
         due.sort_by_key(|(_, domain)| domain.next_lookup);
         let mut names = Vec::new();
@@ -89,9 +131,10 @@ impl Domains {
             return None;
         }
         domain.is_in_doubt = false;
+        let earlier_proxies = std::mem::replace(&mut domain.proxies, Proxy::at(tables, &addresses));
         let earlier = std::mem::replace(&mut domain.addresses, addresses);
         if !is_lost {
-            return None;
+            return describe_lost_proxy(tables, name, domain, &earlier_proxies, now);
         }
         domain.announced.clone_from(&domain.addresses);
         domain.announced_seen_at = now;
@@ -145,4 +188,49 @@ fn describe(
          nobody has changed it, check at the registrar whether the domain has expired."
     );
     Some(problem(rule, subject, now, &title, &cause, &fix))
+}
+
+/// Describes a node to which the domain still leads, although it has stopped serving routes since the last answer.
+fn describe_lost_proxy(
+    tables: &Tables,
+    name: &str,
+    domain: &Domain,
+    earlier: &[Proxy],
+    now: Timestamp,
+) -> Option<Problem> {
+    // A host that has joined again is a new node with the same address.
+    let is_served = |address: IpAddr| domain.proxies.iter().any(|proxy| proxy.address == address);
+    let settings = routes::settings(tables);
+    let lost = earlier.iter().find(|proxy| {
+        domain.addresses.contains(&proxy.address) && !is_served(proxy.address) && !proxy.still_serves(tables, &settings)
+    })?;
+    // A swarm without any proxy has a problem of its own.
+    let other = tables.nodes().find(|node| routes::is_selected(&settings, node))?;
+    let Proxy {
+        name: host, address, ..
+    } = lost;
+    let title = format!("The domain {name} leads to {host}, which no longer serves routes");
+    let mut fix = format!(
+        "At your DNS provider, replace {address} with the address of a node that serves routes, such as {}.",
+        display_name(other)
+    );
+    let reason = if tables.node(lost.node).is_some() {
+        fix += &format!(
+            " Or let {host} serve them again: give it the label with shoal node update --label-add KEY=VALUE {host}, or \
+             correct shoal swarm update --proxy-nodes."
+        );
+        format!(
+            "no longer meets the swarm's --proxy-nodes, which is {}",
+            settings.nodes.join(",")
+        )
+    } else {
+        "has been removed from the swarm".to_owned()
+    };
+    let cause = format!("DNS gives {address}, but {host} {reason}. Visitors cannot connect to that address.");
+    let subject = host_subject(tables, name)?;
+    let mut event = problem(Rule::DomainAddressChanged, subject, now, &title, &cause, &fix);
+    if domain.proxies.is_empty() {
+        event.severity = Severity::Critical;
+    }
+    Some(event)
 }

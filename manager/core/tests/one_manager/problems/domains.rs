@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{Rule, Severity};
+use shoal_syntax::label::PROXY_NODES;
 
 use super::causes::labelled;
 use super::{Swarm, service, with_routes};
@@ -68,6 +69,30 @@ fn the_same_mistake_is_announced_again_long_after_its_repair() {
     let mut records = swarm.records(true);
     records.retain(|record| record.problem.rule == Rule::DomainAddressChanged);
     assert_eq!(records.len(), 2, "{records:#?}");
+}
+
+#[test]
+fn a_domain_that_leads_to_a_node_which_stops_serving_routes_is_announced_once() {
+    for (later_answer, expected) in [(NODE, 1), (&[[10, 0, 0, 1]], 0)] {
+        let mut swarm = Swarm::new();
+        let site = with_routes(&["http://shop.test"], service("web", 1));
+        swarm.create(labelled("route.probe", "/", site));
+        answer_next_lookup(&mut swarm, NODE);
+        swarm.set_label(PROXY_NODES, "node.role==manager").unwrap();
+        swarm.wait(40);
+        assert_eq!(swarm.host.domain_lookups, ["shop.test"], "it is looked up early");
+        for _ in 0..3 {
+            answer_next_lookup(&mut swarm, later_answer);
+        }
+        swarm.wait(5);
+        let mut records = swarm.records(true);
+        records.retain(|record| record.problem.title.contains("no longer serves routes"));
+        assert_eq!(records.len(), expected, "{records:#?}");
+        for record in records {
+            assert_eq!(record.problem.severity, Severity::Critical);
+            assert!(record.problem.cause.contains("node.role==manager"), "{record:?}");
+        }
+    }
 }
 
 #[test]
