@@ -61,6 +61,12 @@ pub(crate) fn networks(tables: &Tables, spec: &ServiceSpec) -> Vec<NetworkId> {
     resolved.map(|network| network.id).collect()
 }
 
+pub(crate) fn has_only_internal_networks(tables: &Tables, spec: &ServiceSpec) -> bool {
+    let attached = networks(tables, spec);
+    let is_internal = |id: &NetworkId| tables.network(*id).is_some_and(|network| network.spec.internal);
+    !attached.is_empty() && attached.iter().all(is_internal)
+}
+
 /// Returns whether `host` is the server's name or alias on one of the client's networks.
 pub(crate) fn resolves_to(tables: &Tables, client: &ServiceSpec, host: &str, server: &ServiceSpec) -> bool {
     server.task.networks.iter().any(|attachment| {

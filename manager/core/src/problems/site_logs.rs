@@ -8,6 +8,7 @@ use super::waits::{Link, reported_tasks};
 use crate::explain::logged_errors::{describe, remedy};
 use crate::explain::remedies::in_compose_file;
 use crate::limits::DAMAGE_CLEAN_LOG;
+use crate::named_hosts::has_only_internal_networks;
 use crate::names::{node_name, task_name};
 use crate::store::Tables;
 use crate::volumes::advice::{backup_may_help, for_damaged_files};
@@ -160,6 +161,16 @@ fn is_about_client(error: LoggedError) -> bool {
 fn own_remedy(tables: &Tables, link: Link<'_>, error: LoggedError) -> String {
     let spec = &link.service.spec;
     let is_site = tables.route_spec(link.service.id).is_some();
+    // A routed service can always connect out.
+    let may_need_outside = matches!(error, LoggedError::Unreachable | LoggedError::NameLookup) && !is_site;
+    if may_need_outside && has_only_internal_networks(tables, spec) {
+        return format!(
+            "if the server is outside the swarm, also give {} a network that is not internal, because it has none; \
+             otherwise {}",
+            spec.name,
+            remedy(spec, link.task.slot, error)
+        );
+    }
     if error == LoggedError::SharedMemory && !is_site {
         return format!(
             "enlarge it with `shoal service update --shm-size {SHARED_MEMORY_SIZE} {}`{}",

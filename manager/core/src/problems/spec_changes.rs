@@ -7,7 +7,7 @@ use shoal_syntax::human::byte_size;
 use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE};
 
 use crate::limits::CHANGES_NAMED_MAX;
-use crate::named_hosts::networks;
+use crate::named_hosts::{has_only_internal_networks, networks};
 use crate::releases::replaced_volumes::replaced_volumes;
 use crate::store::Tables;
 
@@ -25,6 +25,9 @@ pub(super) fn risky_changes(tables: &Tables, before: &ServiceSpec, after: &Servi
         {
             parts.push(format!("left network {}", network.spec.name));
         }
+    }
+    if has_only_internal_networks(tables, after) && !has_only_internal_networks(tables, before) {
+        parts.push("now has only internal networks".to_owned());
     }
     let labels = changed_route_labels(before, after);
     if !labels.is_empty() {

@@ -196,6 +196,30 @@ fn a_job_on_the_same_volume_is_a_suspect_for_a_missing_file() {
 }
 
 #[test]
+fn a_server_without_a_way_out_is_told_so() {
+    let isolate: fn(&mut Swarm) = |swarm| {
+        let spec = Box::new(NetworkSpec {
+            name: "private".to_owned(),
+            internal: true,
+            ..NetworkSpec::default()
+        });
+        swarm.host.request(ControlRequest::CreateNetwork { spec }).unwrap();
+        for name in ["shop_db", "shop_web"] {
+            let mut spec = swarm.host.plane.tables().service_named(name).unwrap().spec.clone();
+            spec.task.networks[0].target = "private".to_owned();
+            swarm.release(spec, false);
+            swarm.wait(30);
+        }
+    };
+    let problem = fail_after(isolate, &[("shop_db", LoggedError::Unreachable)], None);
+    assert!(problem.cause.contains("now has only internal networks"), "{problem:?}");
+    assert!(
+        problem.fix.contains("give shop_db a network that is not"),
+        "{problem:?}"
+    );
+}
+
+#[test]
 fn the_last_error_explains_an_exit_but_not_a_kill() {
     for (image, is_named) in [("logs-and-exits", true), ("logs-and-is-killed", false)] {
         let mut swarm = Swarm::new();
