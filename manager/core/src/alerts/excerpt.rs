@@ -8,6 +8,7 @@ use shoal_proto::model::{
 use shoal_syntax::colors::without_colors;
 
 use super::message::{shorten, without_controls};
+use crate::explain::logged_errors::LOG_OF_TASK;
 use crate::limits::{EXCERPT_LEAD, EXCERPT_LINE_BYTES, EXCERPT_LINES, EXCERPT_LINES_READ};
 use crate::names::task_name;
 use crate::predicates::{has_failed, is_live};
@@ -136,7 +137,7 @@ pub(super) fn choose(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt>
         return None;
     }
     let task = if [Rule::RouteErrors, Rule::RouteSlow].contains(&problem.rule) {
-        serving_task(tables, service, problem)?
+        task_with_known_error(tables, service, problem).or_else(|| serving_task(tables, service, problem))?
     } else if (Rule::OutOfMemory..=Rule::JobFailed).contains(&problem.rule) {
         failed_task(tables, service, record)?
     } else {
@@ -161,6 +162,16 @@ fn of_task(task: &Task, record: &ProblemRecord) -> Excerpt {
         }),
         lines: Vec::new(),
     }
+}
+
+/// Returns the task of the site's stack to whose log the cause refers.
+fn task_with_known_error<'a>(tables: &'a Tables, site: &Service, problem: &Problem) -> Option<&'a Task> {
+    let (_, rest) = problem.cause.split_once(LOG_OF_TASK)?;
+    let name = rest.split_whitespace().next()?;
+    let services = tables.stack_services(site.spec.stack()?);
+    let mut tasks = services.flat_map(|service| tables.service_tasks(service.id));
+    let is_named = |task: &Task| is_live(task) && task.status.state == TaskState::Running && task_name(task) == name;
+    tasks.find(|task| is_named(task)).map(AsRef::as_ref)
 }
 
 /// Returns the running task that the probe has asked, or else any.

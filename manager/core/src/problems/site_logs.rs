@@ -5,7 +5,7 @@ use shoal_proto::model::{LoggedError, Service, Timestamp};
 use super::check::{Check, sentence};
 use super::task_fixes::{logs_command, restart_command};
 use super::waits::{Link, reported_tasks};
-use crate::explain::logged_errors::{describe, remedy};
+use crate::explain::logged_errors::{LOG_OF_TASK, describe, remedy};
 use crate::explain::remedies::in_compose_file;
 use crate::limits::DAMAGE_CLEAN_LOG;
 use crate::named_hosts::has_only_internal_networks;
@@ -52,7 +52,7 @@ pub(super) fn logged_cause(
         Some(logged) if of_site.is_none_or(|own| own.error != logged.error) || !is_about_client(logged.error) => logged,
         Some(_) | None => of_site?,
     };
-    let mut cause = format!("The log of task {} reports {}.", task_name(link.task), describe(error));
+    let mut cause = format!("{LOG_OF_TASK} {} reports {}.", task_name(link.task), describe(error));
     // The fault may be in that node's network.
     if matches!(error, LoggedError::Unreachable | LoggedError::NameLookup)
         && let Some(node) = link.task.node

@@ -3,10 +3,11 @@
 use shoal_manager_core::alerts::{Excerpt, Planner, Standing};
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
-    AlertChannelSpec, AlertRequest, ControlRequest, DataJobSuccess, RestartCondition, Sensitive, TaskState,
+    AlertChannelSpec, AlertRequest, ControlRequest, DataJobSuccess, LoggedError, RestartCondition, Sensitive, TaskState,
 };
 
 use super::backups::{end_jobs, with_default_backups};
+use super::logged_errors::failing_swarm;
 use super::{SITE, Swarm, in_stack, service, shop, with_routes};
 use crate::host::node;
 
@@ -56,6 +57,13 @@ fn a_failing_route_quotes_its_running_task() {
     let excerpt = next_excerpt(&mut swarm);
     assert_eq!(excerpt.name, "shop_web.1");
     assert_eq!(state_of_source(&swarm, &excerpt), TaskState::Running);
+}
+
+#[test]
+fn a_failing_route_quotes_the_log_that_its_cause_names() {
+    let mut swarm = failing_swarm(|_| {}, &[("shop_db", LoggedError::SharedMemory)], None);
+    add_channel(&mut swarm, true);
+    assert_eq!(next_excerpt(&mut swarm).name, "shop_db.1");
 }
 
 #[test]

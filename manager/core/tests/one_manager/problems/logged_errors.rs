@@ -32,8 +32,16 @@ fn fail_with(logs: &[(&str, LoggedError)]) -> Problem {
     fail_after(|_| {}, logs, None)
 }
 
-/// Fails a site's probe until the problem is announced. The node reports a log only once it is asked to.
 fn fail_after(change: fn(&mut Swarm), logs: &[(&str, LoggedError)], mount_fault: Option<&MountFault>) -> Problem {
+    failing_swarm(change, logs, mount_fault).announced()[0].problem.clone()
+}
+
+/// Fails a site's probe until the problem is announced. The node reports a log only once it is asked to.
+pub(super) fn failing_swarm(
+    change: fn(&mut Swarm),
+    logs: &[(&str, LoggedError)],
+    mount_fault: Option<&MountFault>,
+) -> Swarm {
     let mut swarm = Swarm::new();
     swarm.create(with_volume(on_manager(in_stack("bank", "db", service("db", 1)))));
     let spec = Box::new(NetworkSpec {
@@ -68,8 +76,8 @@ fn fail_after(change: fn(&mut Swarm), logs: &[(&str, LoggedError)], mount_fault:
         }
         send(&mut swarm, report);
         swarm.wait(5);
-        if let [record] = swarm.announced().as_slice() {
-            return record.problem.clone();
+        if swarm.announced().len() == 1 {
+            return swarm;
         }
     }
     panic!("{:#?}", swarm.announced());
