@@ -17,6 +17,7 @@ use crate::explain::logged_errors;
 use crate::explain::remedies::up_command;
 use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, RELEASE_MESSAGE_WAIT, ROUTE_DOWN_DELAY, SLOW_START};
 use crate::predicates::has_failed;
+use crate::reconcile::allocator::NO_FREE_ADDRESS;
 use crate::reconcile::readiness::last_failed_task;
 use crate::releases::probed_sites::{lost_node_of, probe_failure, still_fails_after_revert};
 use crate::releases::route_guards::reverted_guards_of;
@@ -290,6 +291,9 @@ fn describe_failed_service(tables: &Tables, revision: &StackRevision, failure: &
                  `shoal login` works there"
             )
         }
+        RevisionOrigin::Deploy | RevisionOrigin::Direct if lacks_address(failure) => {
+            "Run fewer tasks on that network, or move its services to one with a larger subnet".to_owned()
+        }
         RevisionOrigin::Deploy if entry.is_none() => {
             format!("The release did not change {name}. Repair that service, or the change that broke it")
         }
@@ -451,6 +455,10 @@ fn has_failed_to_pull(tables: &Tables, failure: &ReleaseFailure) -> bool {
     !has_run && PULL_ERRORS.iter().any(|text| failure.reason.contains(text))
 }
 
+fn lacks_address(failure: &ReleaseFailure) -> bool {
+    failure.reason.contains(NO_FREE_ADDRESS)
+}
+
 /// Says why a release has failed. It does not quote `failure.reason`, which may have the output of a health check.
 fn describe_reason(tables: &Tables, failure: &ReleaseFailure) -> String {
     let name = &failure.service;
@@ -471,6 +479,7 @@ fn describe_reason(tables: &Tables, failure: &ReleaseFailure) -> String {
     let detail = match failure.task.and_then(|task| tables.task(task)) {
         Some(task) if has_failed(task) => describe_failure(tables, task),
         _ if reason.contains("no suitable node") => "No node could take its task.".to_owned(),
+        _ if lacks_address(failure) => "One of its networks had no free address.".to_owned(),
         // A revert removes the tasks of a new service and of a `pre_start` step, so only the reason is left.
         _ if has_failed_to_pull(tables, failure) => "Its image could not be pulled.".to_owned(),
         _ => describe_closed_port(reason)

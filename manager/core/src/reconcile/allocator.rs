@@ -29,7 +29,7 @@ use pool::Pools;
 
 pub use attachments::decide_attachments;
 pub use pool::AllocatorCursor;
-pub(crate) use pool::exhausted_network;
+pub(crate) use pool::{NO_FREE_ADDRESS, exhausted_network};
 pub(crate) use static_ips::{check_virtual_ips, chosen_ip};
 
 /// Returns the overlay networks of a task spec in spec order, excluding the ingress network.

@@ -153,14 +153,19 @@ impl Swarm {
 
     /// Releases the service in the stack `shop`, and returns the warnings.
     fn release(&mut self, spec: ServiceSpec, is_atomic: bool) -> String {
+        let policy = ReleasePolicy {
+            is_atomic,
+            monitor: Duration::from_secs(2),
+            ..ReleasePolicy::default()
+        };
+        self.release_with(spec, policy)
+    }
+
+    fn release_with(&mut self, spec: ServiceSpec, policy: ReleasePolicy) -> String {
         let release = Box::new(Release {
             id: RevisionId::from_random(self.host.plane.tables().index().into()),
             stack: "shop".to_owned(),
-            policy: ReleasePolicy {
-                is_atomic,
-                monitor: Duration::from_secs(2),
-                ..ReleasePolicy::default()
-            },
+            policy,
             target: ReleaseTarget::Specs(StackSpecs {
                 services: vec![(spec, Vec::new())],
                 ..StackSpecs::default()

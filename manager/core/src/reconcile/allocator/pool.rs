@@ -163,16 +163,16 @@ impl<'a> Pools<'a> {
         } else {
             "remove tasks or services from it, or move services to a network with a larger subnet"
         };
-        format!("{EXHAUSTED}{name}: {used} of {size} are in use; {remedy}")
+        format!("{NO_FREE_ADDRESS}{name}: {used} of {size} are in use; {remedy}")
     }
 }
 
 /// Precedes the network's name in a task's error.
-const EXHAUSTED: &str = "no free address on network ";
+pub(crate) const NO_FREE_ADDRESS: &str = "no free address on network ";
 
 /// Returns the network on which the task waits for a free address.
 pub(crate) fn exhausted_network<'a>(tables: &'a Tables, task: &Task) -> Option<&'a Network> {
-    let (name, _) = task.status.error.strip_prefix(EXHAUSTED)?.split_once(": ")?;
+    let (name, _) = task.status.error.strip_prefix(NO_FREE_ADDRESS)?.split_once(": ")?;
     tables.network_named(name).map(AsRef::as_ref)
 }
 

@@ -6,8 +6,8 @@ use shoal_manager_core::Input;
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
     ActorKind, Availability, ControlRequest, DiskFault, EndpointMode, FailingRoute, HealthReport, IpamConfig, Mount,
-    MountKind, NetworkAttachmentSpec, NetworkSpec, NodeId, PathFaults, Rollback, Rule, ServiceMode, ServiceSpec,
-    UpdateOrder,
+    MountKind, NetworkAttachmentSpec, NetworkSpec, NodeId, PathFaults, ReleasePolicy, Rollback, Rule, ServiceMode,
+    ServiceSpec, UpdateOrder,
 };
 
 use super::advice::probed;
@@ -299,8 +299,7 @@ fn no_second_writer_is_advised_after_a_scale_to_one() {
     expect(&mut swarm, "5xx status", "shoal service logs --tail 20 web");
 }
 
-#[test]
-fn a_full_network_is_one_message_that_names_the_scaling() {
+fn with_small_network() -> Swarm {
     let mut swarm = Swarm::new();
     let spec = Box::new(NetworkSpec {
         name: "net".to_owned(),
@@ -312,6 +311,24 @@ fn a_full_network_is_one_message_that_names_the_scaling() {
         ..NetworkSpec::default()
     });
     swarm.host.request(ControlRequest::CreateNetwork { spec }).unwrap();
+    swarm
+}
+
+#[test]
+fn a_release_that_times_out_on_a_full_network_says_so() {
+    let mut swarm = with_small_network();
+    let policy = ReleasePolicy {
+        is_atomic: true,
+        timeout: Some(Duration::from_secs(20)),
+        ..ReleasePolicy::default()
+    };
+    swarm.release_with(attached("web", in_stack("shop", "web", service("web", 20))), policy);
+    expect(&mut swarm, "had no free address", "shoal up");
+}
+
+#[test]
+fn a_full_network_is_one_message_that_names_the_scaling() {
+    let mut swarm = with_small_network();
     swarm.create(attached("web", service("web", 2)));
     change(&mut swarm.host, |spec| spec.mode = service("web", 20).mode);
     swarm.wait(10);
