@@ -223,6 +223,7 @@ mod tests {
             method: hyper::Method::GET,
             url: url.to_owned(),
             page: None,
+            is_own_script: false,
             patience: Patience::Unknown,
             route: None,
             task: None,

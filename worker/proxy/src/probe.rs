@@ -92,6 +92,7 @@ fn new_record() -> Record {
         method: Method::GET,
         url: String::new(),
         page: None,
+        is_own_script: false,
         patience: Patience::Unknown,
         route: None,
         task: None,

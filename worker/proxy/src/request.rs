@@ -25,7 +25,7 @@ use crate::matched::Matched;
 use crate::middleware::{Exchange, edit_response};
 use crate::page::{self, Answer, Pages};
 use crate::pause::{Hold, Pause};
-use crate::served_pages::PageId;
+use crate::served_pages::{PageId, is_own_script};
 use crate::state::{Origin, Peer};
 use crate::stats::{CLIENT_LEFT, Counters, Patience, Record};
 use crate::table::{Rule, VirtualHost};
@@ -89,6 +89,7 @@ pub(crate) async fn handle(peer: Arc<Peer>, request: Request<Incoming>) -> Resul
         method: request.method().clone(),
         url: String::new(),
         page: None,
+        is_own_script: false,
         patience: Patience::Unknown,
         route: None,
         task: None,
@@ -213,6 +214,7 @@ fn route(peer: &Peer, head: &mut Parts, record: &mut Record) -> Result<Routed, A
     record.route = Some(Arc::clone(&rule.counters));
     let page = PageId::new(&name, &normal, uri.query());
     record.page = Some((page, Arc::clone(&host.served_pages)));
+    record.is_own_script = is_own_script(&head.headers);
     let mut matched = Matched {
         table: &table,
         host,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Instant;
 
-use hyper::{Method, StatusCode};
+use hyper::{HeaderMap, Method, StatusCode};
 
 use crate::limits::{PAGE_EXCUSED_FOR, PAGE_KEPT_FOR, PAGE_LOST_AFTER, SERVED_PAGES_MAX};
 
@@ -23,6 +23,13 @@ impl PageId {
     fn slot(self) -> u64 {
         self.0 % SERVED_PAGES_MAX
     }
+}
+
+/// Returns whether a browser asks for a script of the page's own origin. Scanners do not send these Fetch Metadata
+/// headers, so its 404 counts even if the script has never been served.
+pub(crate) fn is_own_script(headers: &HeaderMap) -> bool {
+    let has = |name: &str, expected: &str| headers.get(name).is_some_and(|value| value == expected);
+    has("sec-fetch-dest", "script") && has("sec-fetch-site", "same-origin")
 }
 
 /// A direct-mapped cache. A page keeps its slot while it is requested, so the popular pages stay.
@@ -102,6 +109,21 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn only_a_script_of_the_same_origin_is_the_sites_own() {
+        for (destination, site, expected) in [
+            ("script", "same-origin", true),
+            ("script", "cross-site", false),
+            ("image", "same-origin", false),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert("sec-fetch-dest", destination.parse().unwrap());
+            headers.insert("sec-fetch-site", site.parse().unwrap());
+            assert_eq!(is_own_script(&headers), expected);
+        }
+        assert!(!is_own_script(&HeaderMap::new()));
+    }
 
     #[test]
     fn only_a_page_that_nobody_gets_any_more_is_lost() {

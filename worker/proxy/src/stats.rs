@@ -47,7 +47,8 @@ pub struct Traffic {
     /// The responses with status 429, whether the proxy or a task gave it.
     #[serde(default)]
     pub rate_limited: u64,
-    /// The responses with status 404 for pages that the host name has served before. It is 0 in a task's counters.
+    /// The responses with status 404 for pages that the host name has served before, and for its own scripts. It is 0
+    /// in a task's counters.
     #[serde(default)]
     pub lost_pages: u64,
 }
@@ -180,6 +181,8 @@ pub(crate) struct Record {
     pub(crate) url: String,
     /// The request's page, and those that its host name has served.
     pub(crate) page: Option<(PageId, Arc<Mutex<ServedPages>>)>,
+    /// A browser asks for a script that one of the site's own pages names.
+    pub(crate) is_own_script: bool,
     pub(crate) patience: Patience,
     pub(crate) route: Option<Arc<Counters>>,
     pub(crate) task: Option<Arc<Counters>>,
@@ -229,7 +232,7 @@ impl Record {
             && let Some((page, served)) = &self.page
         {
             let is_lost = lock(served).observe(*page, &self.method, status, self.start + time);
-            if is_lost {
+            if is_lost || (self.is_own_script && status == StatusCode::NOT_FOUND) {
                 route.lost_pages.fetch_add(1, Relaxed);
             }
         }
@@ -258,6 +261,7 @@ mod tests {
                 method: Method::GET,
                 url: String::new(),
                 page: None,
+                is_own_script: false,
                 patience: Patience::of(&Method::GET, &headers, timeout),
                 route: Some(route.clone()),
                 task: Some(task.clone()),
@@ -280,5 +284,30 @@ mod tests {
             assert_eq!(route.read().unwrap().abandoned > before, has_failed, "{record:?}");
         }
         assert_eq!(route.read().unwrap().recent_errors, 2);
+    }
+
+    #[test]
+    fn a_missing_script_counts_as_a_lost_page_although_it_has_never_been_served() {
+        for (is_own_script, status, expected) in [
+            (true, StatusCode::NOT_FOUND, 1),
+            (true, StatusCode::OK, 0),
+            (false, StatusCode::NOT_FOUND, 0),
+        ] {
+            let route = Counters::new("web", "https://a.test".to_owned());
+            let record = Record {
+                start: Instant::now(),
+                client: IpAddr::from([192, 0, 2, 1]),
+                method: Method::GET,
+                url: String::new(),
+                page: Some((PageId::new("a.test", "/app.js", None), Arc::default())),
+                is_own_script,
+                patience: Patience::Unknown,
+                route: Some(route.clone()),
+                task: Some(Counters::new("web", "task".to_owned())),
+                failed: Vec::new(),
+            };
+            record.count(status, Duration::ZERO);
+            assert_eq!(route.read().unwrap().lost_pages, expected);
+        }
     }
 }

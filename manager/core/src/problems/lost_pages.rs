@@ -1,5 +1,5 @@
-//! Reports a route on which pages that have worked now give status 404. A probe sees only its own path, and the error
-//! rate ignores that status, which scanners cause all the time.
+//! Reports a route on which pages that have worked, or the site's own scripts, give status 404. A probe sees only its
+//! own path, and the error rate ignores that status, which scanners cause all the time.
 
 use shoal_proto::model::{Rule, Service, Severity};
 
@@ -23,7 +23,8 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_pro
         return;
     };
     let mut cause = format!(
-        "At the proxy on {}, {percent}% of the requests get status 404 for a page or a file that worked earlier.",
+        "At the proxy on {}, {percent}% of the requests get status 404 for a page or a file that worked earlier, \
+         or for a script that the site's pages load.",
         node_name(tables, node)
     );
     let mut fix = format!(
