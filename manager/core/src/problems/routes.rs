@@ -30,6 +30,8 @@ use crate::store::Tables;
 /// Types of ACME errors, as RFC 8555 defines them.
 const INVALID_CONTACT: &str = "urn:ietf:params:acme:error:invalidContact";
 const RATE_LIMITED: &str = "urn:ietf:params:acme:error:rateLimited";
+/// The type of ACME's error for a domain whose CAA records forbid the CA (RFC 8555, 6.7).
+const CAA_ERROR: &str = "urn:ietf:params:acme:error:caa";
 
 /// What parsing a certificate adds to [`Check::work`].
 const WORK_PER_CERTIFICATE: usize = 20;
@@ -408,8 +410,13 @@ fn check_certificate(check: &mut Check<'_>, host: &str, service: &Service, route
     } else {
         // A shell would expand a wildcard.
         let retry = format!("shoal route retry {}", if host.starts_with('*') { "" } else { host });
+        let repair = if status.problem.contains(CAA_ERROR) {
+            "At your DNS provider, add this CA to the CAA records of the domain or its parent."
+        } else {
+            "If the CA has not answered, check that the leader can reach it."
+        };
         fix = format!(
-            "{} If the CA has not answered, check that the leader can reach it. After a repair, `{}` tries again at once.",
+            "{} {repair} After a repair, `{}` tries again at once.",
             with_remedy(&status.problem, &fix),
             retry.trim_end()
         );

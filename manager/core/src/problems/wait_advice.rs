@@ -167,8 +167,8 @@ fn for_slow_server(name: &str, port: u16) -> String {
     format!(
         "List its queries with `shoal service exec {name} sh -c 'psql -U ${{POSTGRES_USER:-postgres}} postgres -c \
          \"{query}\"'`. Give a slow query an index. To end a session that blocks others, run that command with select \
-         pg_terminate_backend(PID). Sessions with the wait event SyncRep need a standby server: bring it back, or \
-         reset synchronous_standby_names and reload. {network} \
+         pg_terminate_backend(PID). Sessions with the wait event SyncRep need a standby server: bring it back, or run \
+         alter system reset synchronous_standby_names, and then select pg_reload_conf(). {network} \
          If the database hangs, restart it with {restart}."
     )
 }

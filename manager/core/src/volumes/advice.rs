@@ -364,7 +364,7 @@ fn for_damaged_backup(subject: &str, restore: RejectedBackups) -> String {
 /// new repository would replace a working one.
 pub(crate) fn fix_after_repair(fix: &str) -> &str {
     if fix.contains("`shoal backup restore ") || fix.contains("create an empty repository") {
-        "Do not repeat the earlier repair, which replaces data. A new failure gets new advice."
+        "No restore or other repair is needed now, and one would replace data. A new failure gets new advice."
     } else {
         fix
     }

@@ -165,7 +165,7 @@ fn a_restore_is_not_advised_again_after_it_has_failed_or_after_the_repair() {
     let recovering = swarm.list(ActorKind::Host, None);
     let crash_loop = recovering.iter().find(|view| view.problem.rule == Rule::CrashLoop);
     let fix = &crash_loop.unwrap().problem.fix;
-    assert!(fix.contains("Do not repeat the earlier repair"), "{recovering:#?}");
+    assert!(fix.contains("No restore or other repair is needed"), "{recovering:#?}");
 }
 
 #[test]
