@@ -33,7 +33,13 @@ pub(super) async fn logs_of_service(
         }
         Err(error) => {
             let target = LogTarget::Service(unknown_service());
-            logs_of_removed(control, target, log_options(&query, reference), error).await
+            let options = log_options(&query, reference);
+            let by_name = logs_of_removed(control, target, options.clone(), error).await;
+            match (by_name, reference.parse()) {
+                // A client cannot tell the ID of a removed task from the name of a removed service.
+                (Err(error), Ok(task)) => logs_of_removed(control, LogTarget::Task(task), options, error).await,
+                (result, _) => result,
+            }
         }
     }
 }
