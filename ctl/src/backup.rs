@@ -258,7 +258,18 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
         .post(format!("{path}/backups/restore"), "restore a backup")
         .query_if("at", at)
         .query_if("node", args.node);
-    follow(client, call, &path, "restore", &args.wait).await?;
+    let result = follow(client, call, &path, "restore", &args.wait).await;
+    if result.is_err()
+        && !has_time
+        && let [slot] = slots.as_slice()
+        && let Some(backup) = &slot.backup
+    {
+        note(&format!(
+            "Later backups will have the present data. To restore the one that was meant, add --at {}.",
+            backup.time
+        ));
+    }
+    result?;
     if args.wait.detach {
         return Ok(());
     }

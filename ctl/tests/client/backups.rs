@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::fake::{FakeDaemon, ok};
+use crate::fake::{FakeDaemon, error_response, ok};
 use crate::moves::{run, targets};
 
 #[test]
@@ -39,6 +39,23 @@ fn the_flags_of_the_two_kinds_of_restore_do_not_mix() {
         assert!(code != Some(0) && error.contains("--swarm"), "{flags}: {error}");
         assert!(fake.take().is_empty(), "{flags}");
     }
+}
+
+#[test]
+fn a_failed_restore_names_the_time_of_the_backup_that_it_meant() {
+    let slots = json!([{"Subject": "db.1", "NodeUp": true, "Backup": {"Time": "2026-01-02T03:04:05Z"}}]);
+    let fake = FakeDaemon::start(move |request| {
+        if request.target.contains("/restore") {
+            error_response(500, "the storage is down")
+        } else {
+            ok(slots.clone())
+        }
+    });
+    let (code, _, error) = run(&fake, "backup restore db");
+    assert_eq!(code, Some(1));
+    assert!(error.contains("add --at 2026-01-02T03:04:05Z"), "{error}");
+    let (_, _, error) = run(&fake, "backup restore --at 1h db");
+    assert!(!error.contains("add --at"), "{error}");
 }
 
 #[test]

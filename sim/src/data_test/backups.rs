@@ -385,12 +385,13 @@ fn start_with_schedule(schedule: &str) -> Swarm {
 fn a_restore_does_not_choose_the_scheduled_backup_that_was_in_progress() {
     let mut swarm = start_with_schedule("* * * * *");
     swarm.wait_until("a backup is in progress", |swarm| {
-        backup_record(swarm).is_some_and(|record| record.job(Activity::Backup).is_some())
+        let job = backup_record(swarm).and_then(|record| record.job(Activity::Backup));
+        job.is_some_and(|job| job.issued_at.is_some())
     });
     let latest = backup_record(&swarm).unwrap().backup.as_ref().unwrap().at;
     assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored the backup");
     assert_eq!(backup_record(&swarm).unwrap().backup.as_ref().unwrap().at, latest);
-    swarm.wait_until("the backup is made again", |swarm| {
+    swarm.wait_until("the restored data is backed up", |swarm| {
         backup_record(swarm).is_some_and(|record| record.backup.as_ref().unwrap().at > latest)
     });
 }

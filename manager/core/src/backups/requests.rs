@@ -350,9 +350,7 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     };
     switch::check_can_commit(&draft.slot, &draft.record, &planned)?;
     sharers::check_no_failover_first(draft, &planned)?;
-    if at.is_none() && draft.record.backup.is_some() {
-        withdraw_scheduled_backup(draft);
-    }
+    let at = at.or_else(|| before_scheduled_backup(draft));
     draft.add_job(
         node,
         DataWork::Restore {
@@ -365,11 +363,22 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     Ok(())
 }
 
-/// A restore would wait for this backup and then choose it, although it has the very data that the user wants to
-/// replace. It stays due, so it is made again after the restore.
-fn withdraw_scheduled_backup(draft: &mut Draft<'_>) {
-    let is_scheduled = |job: &DataJob| matches!(job.work, DataWork::Backup { is_scheduled: true, .. });
-    draft.record.jobs.retain(|job| !is_scheduled(job));
+/// Returns a time that excludes the scheduled backup in progress, if there is one. A restore waits for that backup and
+/// would then choose it, although it has the very data that the user wants to replace.
+fn before_scheduled_backup(draft: &Draft<'_>) -> Option<Timestamp> {
+    let record = &draft.record;
+    let job = record
+        .jobs
+        .iter()
+        .rfind(|job| job.work.activity() == Some(Activity::Backup))?;
+    let is_scheduled = matches!(job.work, DataWork::Backup { is_scheduled: true, .. });
+    if !is_scheduled || record.backup.is_none() {
+        return None;
+    }
+    // A backup's time is from its node's clock, so keep as far as possible from both backups.
+    let previous_end = record.outcomes.get(&Activity::Backup)?.at;
+    let start = job.issued_at.unwrap_or(draft.now);
+    Some(Timestamp(previous_end.0.midpoint(start.0)))
 }
 
 /// Fails every activity in progress with this reason. The jobs that publish or delete a copy stay.
