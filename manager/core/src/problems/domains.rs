@@ -12,6 +12,7 @@ use shoal_proto::model::{FloatingStatus, NodeId, Problem, ProxySettings, Rule, S
 use super::check::problem;
 use super::routes::host_subject;
 use crate::alerts::delay_cap;
+use crate::constraint;
 use crate::limits::{DOMAIN_LOOKUP_INTERVAL, DOMAIN_LOOKUP_PERIOD, DOMAIN_LOOKUPS_MAX, DOMAIN_REPAIRED_AFTER};
 use crate::names::{display_name, name_list};
 use crate::routes;
@@ -134,7 +135,7 @@ impl Domains {
         let earlier_proxies = std::mem::replace(&mut domain.proxies, Proxy::at(tables, &addresses));
         let earlier = std::mem::replace(&mut domain.addresses, addresses);
         if !is_lost {
-            return describe_lost_proxy(tables, name, domain, &earlier_proxies, now);
+            return describe_lost_proxies(tables, name, domain, earlier_proxies, now);
         }
         domain.announced.clone_from(&domain.addresses);
         domain.announced_seen_at = now;
@@ -190,43 +191,46 @@ fn describe(
     Some(problem(rule, subject, now, &title, &cause, &fix))
 }
 
-/// Describes a node to which the domain still leads, although it has stopped serving routes since the last answer.
-fn describe_lost_proxy(
+/// Describes the nodes to which the domain still leads, although they have stopped serving routes since the last answer.
+fn describe_lost_proxies(
     tables: &Tables,
     name: &str,
     domain: &Domain,
-    earlier: &[Proxy],
+    mut lost: Vec<Proxy>,
     now: Timestamp,
 ) -> Option<Problem> {
     // A host that has joined again is a new node with the same address.
     let is_served = |address: IpAddr| domain.proxies.iter().any(|proxy| proxy.address == address);
     let settings = routes::settings(tables);
-    let lost = earlier.iter().find(|proxy| {
+    lost.retain(|proxy| {
         domain.addresses.contains(&proxy.address) && !is_served(proxy.address) && !proxy.still_serves(tables, &settings)
-    })?;
+    });
+    if lost.is_empty() {
+        return None;
+    }
     // A swarm without any proxy has a problem of its own.
     let other = tables.nodes().find(|node| routes::is_selected(&settings, node))?;
-    let Proxy {
-        name: host, address, ..
-    } = lost;
-    let title = format!("The domain {name} leads to {host}, which no longer serves routes");
+    let hosts = name_list(lost.iter().map(|proxy| proxy.name.clone()).collect());
+    let addresses = name_list(lost.iter().map(|proxy| proxy.address.to_string()).collect());
+    let title = format!("The domain {name} leads to {hosts}, where routes are no longer served");
+    let mut cause = format!("DNS still gives {addresses}, and visitors cannot connect there.");
     let mut fix = format!(
-        "At your DNS provider, replace {address} with the address of a node that serves routes, such as {}.",
+        "At your DNS provider, replace {addresses} with the address of a node that serves routes, such as {}.",
         display_name(other)
     );
-    let reason = if tables.node(lost.node).is_some() {
-        fix += &format!(
-            " Or let {host} serve them again: give it the label with shoal node update --label-add KEY=VALUE {host}, or \
-             correct shoal swarm update --proxy-nodes."
-        );
-        format!(
-            "no longer meets the swarm's --proxy-nodes, which is {}",
+    for proxy in &lost {
+        let Some(node) = tables.node(proxy.node) else {
+            cause += &format!(" Node {} has been removed from the swarm.", proxy.name);
+            continue;
+        };
+        cause += &format!(
+            " Node {} no longer meets the swarm's --proxy-nodes, which is {}.",
+            proxy.name,
             settings.nodes.join(",")
-        )
-    } else {
-        "has been removed from the swarm".to_owned()
-    };
-    let cause = format!("DNS gives {address}, but {host} {reason}. Visitors cannot connect to that address.");
+        );
+        let remedy = constraint::remedy(&settings.nodes, node).text(node);
+        fix += &format!(" To let {} serve them again instead, {remedy}.", proxy.name);
+    }
     let subject = host_subject(tables, name)?;
     let mut event = problem(Rule::DomainAddressChanged, subject, now, &title, &cause, &fix);
     if domain.proxies.is_empty() {

@@ -86,7 +86,7 @@ fn a_domain_that_leads_to_a_node_which_stops_serving_routes_is_announced_once() 
         }
         swarm.wait(5);
         let mut records = swarm.records(true);
-        records.retain(|record| record.problem.title.contains("no longer serves routes"));
+        records.retain(|record| record.problem.title.contains("routes are no longer served"));
         assert_eq!(records.len(), expected, "{records:#?}");
         for record in records {
             assert_eq!(record.problem.severity, Severity::Critical);
