@@ -164,8 +164,8 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         }
         LoggedError::ClosedConnection => format!("make it connect again with {restart}"),
         LoggedError::AbortedTransaction => format!(
-            "give it new connections with {restart}; then correct the statement that failed first, and make the program \
-             roll back after an error"
+            "give it new connections with {restart}; then look further back in the log for the statement that failed \
+             first, and make the program roll back after an error"
         ),
         LoggedError::DataInUse => for_data_in_use(spec),
         LoggedError::EmptyLockFile => for_empty_lock_file(spec, slot),

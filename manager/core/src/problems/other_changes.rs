@@ -191,6 +191,10 @@ fn describe_move(tables: &Tables, service: &Service, task: &Task, since: Timesta
     let name = task_name(task);
     let from = node_name(tables, old_node);
     let to = node_name(tables, new_node);
+    // A host that has joined again is a new node.
+    if from == to {
+        return None;
+    }
     let cause = format!(
         "This began after {name} moved from {from} to {to} at {}.",
         utc(moved_at)
