@@ -142,6 +142,14 @@ fn describe_wait(
                 restart_command(&link.service.spec.name)
             ),
         ),
+        Peer::OwnNode if is_connected => (
+            format!("{symptom} a program on port {port} of its own host"),
+            format!("That program on {host} has accepted the connection, but is slow or hangs. Repair it."),
+        ),
+        Peer::OwnNode => (
+            format!("{symptom} port {port} of its own host, whose firewall probably drops the packets"),
+            for_own_firewall(tables, &host, port),
+        ),
         Peer::Outside if is_connected => (
             format!("{symptom} {address}, which is no service of the swarm"),
             "That server has accepted the connection, but is slow or hangs. Repair it, or tell its operator."
@@ -187,6 +195,14 @@ fn for_unreachable_address(host: &str) -> String {
          for the rule that drops the packets, with `nft list ruleset`, or diverts them, with `ip rule` and `ip route`. \
          Also check your provider's firewall."
     )
+}
+
+fn for_own_firewall(tables: &Tables, host: &str, port: u16) -> String {
+    let advice = format!("Let the firewall of {host} admit the containers to TCP port {port}.");
+    match tables.ingress().and_then(|network| network.subnet) {
+        Some(subnet) => format!("{advice} With ufw, run `ufw allow from {subnet} to any port {port} proto tcp` there."),
+        None => advice,
+    }
 }
 
 fn for_name_server(service: &Service, host: &str) -> String {

@@ -28,7 +28,9 @@ pub(super) enum Peer<'a> {
     Service(&'a Service),
     /// The address is on one of the task's networks, but no live task or service has it.
     Gone,
-    /// Anything else, such as a host or a standalone container.
+    /// The task's own node, as `host-gateway` names it.
+    OwnNode,
+    /// Anything else, such as another host or a standalone container.
     Outside,
 }
 
@@ -55,7 +57,7 @@ impl Link<'_> {
         };
         match peer_at(tables, self.task, address.ip()) {
             Peer::Service(server) if server.spec.stack() == self.service.spec.stack() => Some(server),
-            Peer::Service(_) | Peer::Gone | Peer::Outside => None,
+            Peer::Service(_) | Peer::Gone | Peer::OwnNode | Peer::Outside => None,
         }
     }
 }
@@ -129,6 +131,10 @@ pub(super) fn reported_tasks<'a>(
 
 /// Looks an address up on the client's networks. It may be a task's, or a virtual IP that is translated after the socket.
 pub(super) fn peer_at<'a>(tables: &'a Tables, client: &Task, address: IpAddr) -> Peer<'a> {
+    let gateway = client.node.and_then(|node| tables.node(node)?.ingress_address);
+    if gateway.is_some_and(|gateway| gateway.address == address) {
+        return Peer::OwnNode;
+    }
     let mut attachments = client.attachments.iter();
     let Some(attachment) = attachments.find(|attachment| attachment.address.contains(address)) else {
         return Peer::Outside;

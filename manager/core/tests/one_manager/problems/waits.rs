@@ -157,6 +157,21 @@ fn each_wait_has_its_own_advice() {
 }
 
 #[test]
+fn a_wait_for_the_tasks_own_host_points_to_its_firewall() {
+    let mut swarm = chain_of_services();
+    let gateway = swarm.host.plane.tables().node(node()).unwrap().ingress_address.unwrap();
+    let wait = PeerWait::Connection(SocketAddr::new(gateway.address, 7000));
+    let problem = fail_with(
+        &mut swarm,
+        ProbeFault::Timeout,
+        &[("shop_web", TaskLoad::Idle, Some(wait))],
+    );
+    assert!(problem.cause.contains("port 7000 of its own host"), "{problem:?}");
+    let command = problem.fix.split('`').nth(1).unwrap();
+    assert!(command.ends_with("to any port 7000 proto tcp"), "{problem:?}");
+}
+
+#[test]
 fn a_site_that_fails_at_once_waits_for_nothing() {
     let mut swarm = chain_of_services();
     let long_poll = PeerWait::Answer(address(&swarm, "shop_api", 8000));
