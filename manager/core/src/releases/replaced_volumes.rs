@@ -11,9 +11,16 @@ use crate::store::mounts::{is_per_task, written_volumes};
 pub(crate) fn replaced_volumes(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     let mut changes = Vec::new();
     for mount in &before.task.container.mounts {
-        let Some(old) = named_volume(mount) else { continue };
         let mounts_after = &after.task.container.mounts;
         let successor = mounts_after.iter().find(|other| other.target == mount.target);
+        if mount.replaces_anonymous() && successor.is_none() {
+            changes.push(format!(
+                "{} no longer gets its anonymous volume at {}, as when its image has lost that VOLUME, and starts \
+                 without that data; the volume is kept, but each release deletes the files that are in no volume",
+                after.name, mount.target
+            ));
+        }
+        let Some(old) = named_volume(mount) else { continue };
         let moved = mounts_after.iter().find(|other| named_volume(other) == Some(old));
         if successor.is_none_or(Mount::replaces_anonymous)
             && let Some(moved) = moved
@@ -62,4 +69,31 @@ fn named_volume(mount: &Mount) -> Option<&str> {
     let is_generated = mount.replaces_anonymous() || options.labels.contains_key(FILL_FROM);
     let holds_data = !mount.read_only && !is_per_task(source);
     (holds_data && !is_generated).then_some(source)
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::VolumeOptions;
+    use shoal_syntax::label::ANONYMOUS;
+
+    use super::*;
+
+    #[test]
+    fn an_anonymous_volume_counts_only_if_nothing_takes_its_place() {
+        let with_volume = |source: &str| {
+            let mut options = VolumeOptions::default();
+            options.labels.insert(ANONYMOUS.to_owned(), "true".to_owned());
+            let kind = MountKind::Volume {
+                source: source.to_owned(),
+                options,
+            };
+            let mut spec = ServiceSpec::default();
+            spec.task.container.mounts.push(Mount::new(kind, "/uploads"));
+            spec
+        };
+        let before = with_volume("first");
+        let changes = replaced_volumes(&before, &ServiceSpec::default()).concat();
+        assert!(changes.contains("its anonymous volume at /uploads"), "{changes}");
+        assert!(replaced_volumes(&before, &with_volume("renewed")).is_empty());
+    }
 }
