@@ -83,6 +83,13 @@ pub(super) fn stack_rollback(
     {
         return format!("{}{fix}", caution("a rollback of the whole stack", &effects_on_others));
     }
+    if keeps_secrets && restores_only_secrets(tables, &restored) {
+        return format!(
+            "A rollback would change nothing, because it must keep the new secrets. Correct them, and run `{} \
+             --keep-secrets` in the project's directory.",
+            up_command(failing)
+        );
+    }
     let flag = if keeps_secrets { KEEP_SECRETS } else { "" };
     let others = if later.is_empty() {
         ""
@@ -145,6 +152,26 @@ pub(super) fn rotation_reminder(earlier: &ServiceSpec, current: &ServiceSpec) ->
         }
     }
     None
+}
+
+/// Returns whether the restored tasks and labels differ from the present ones only in the versions of their secrets.
+fn restores_only_secrets(tables: &Tables, restored: &RestoredSpecs) -> bool {
+    restored.iter().all(|(name, earlier)| {
+        let Some((service, earlier)) = tables.service_named(name).zip(earlier.as_deref()) else {
+            return false;
+        };
+        let present = &service.spec;
+        let mut task = earlier.task.clone();
+        task.force_update = present.task.force_update;
+        for old in &mut task.container.secrets_and_configs {
+            let mut references = present.task.container.secrets_and_configs.iter();
+            let new = references.find(|new| new.kind == old.kind && new.name == old.name);
+            if let Some(new) = new.filter(|new| new.kind == SecretOrConfigKind::Secret) {
+                old.id = new.id;
+            }
+        }
+        task == present.task && earlier.labels == present.labels && earlier.mode == present.mode
+    })
 }
 
 /// Returns whether the last release of the service has declared that the earlier secrets no longer work.

@@ -213,6 +213,18 @@ fn release_secret(swarm: &mut Swarm, value: &str) {
 }
 
 #[test]
+fn no_rollback_is_advised_that_would_only_keep_the_new_secret() {
+    let mut swarm = Swarm::new();
+    release_secret(&mut swarm, "right");
+    release_secret(&mut swarm, "wrong");
+    report_verdict(&mut swarm, None);
+    swarm.wait(30);
+    assert_eq!(state(&swarm), RevisionState::Succeeded);
+    swarm.fail_routes(&[SITE]);
+    expect(&mut swarm, "new content of secret key", "shoal up --keep-secrets");
+}
+
+#[test]
 fn a_secret_that_the_revert_has_kept_is_named_as_the_cause() {
     let mut swarm = Swarm::new();
     swarm.set_label("shoal.alert-delay", "10s").unwrap();
