@@ -18,6 +18,12 @@ pub fn of_spec(spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = Vec::new();
     if let Some(backup) = &settings.backup {
         warnings.extend(no_schedule(backup));
+        if backup.command.as_deref().is_some_and(hides_failure) {
+            warnings.push(format!(
+                "label {BACKUP_COMMAND} has a pipe, so a failure of its first program would go unnoticed: write to a \
+                 file and join the programs with &&, or use bash -o pipefail -c"
+            ));
+        }
         if backup.schedule.is_none() && !backup.keep.is_empty() {
             warnings.push(format!(
                 "label {BACKUP_KEEP} has no effect, because it removes only scheduled backups"
@@ -31,6 +37,11 @@ pub fn of_spec(spec: &ServiceSpec) -> Vec<String> {
         .iter()
         .map(|warning| format!("service {}: {warning}", spec.name))
         .collect()
+}
+
+/// A pipeline has the exit code of its last program. Shoal cannot set `pipefail` itself: many images' `sh` lacks it.
+fn hides_failure(command: &str) -> bool {
+    command.replace("||", "").contains('|') && !command.contains("pipefail")
 }
 
 /// Warns about the writable mounts that snapshots leave out. Only the node knows the volumes that the image declares,
@@ -344,5 +355,14 @@ mod tests {
             assert!(warning.contains(expected), "{strong} to {weak}: {warning}");
             assert_eq!(describe_change(&spec(&weak), &spec(&strong)), None);
         }
+    }
+
+    #[test]
+    fn a_pipe_hides_a_failure_unless_it_has_pipefail() {
+        assert!(hides_failure("pg_dump shop | gzip > /dumps/shop.gz"));
+        assert!(!hides_failure(
+            "bash -o pipefail -c 'pg_dump shop | gzip > /dumps/shop.gz'"
+        ));
+        assert!(!hides_failure("pg_dump shop > /dumps/shop.sql || exit 2"));
     }
 }
