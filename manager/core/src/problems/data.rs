@@ -42,6 +42,11 @@ const TRUST_CA: &str = "If you expect the storage to use a private CA, trust tha
     its certificate to /usr/local/share/ca-certificates/storage.crt and run `update-ca-certificates`. Otherwise give the \
     storage a public certificate with its full chain.";
 
+/// The words with which restic reports a storage's certificate that is not valid now.
+const EXPIRED_CERTIFICATE: &str = "certificate has expired or is not yet valid";
+
+const RENEW_CERTIFICATE: &str = "Renew the storage's certificate, or correct the node's clock if that is wrong.";
+
 /// The words with which restic reports that a password opens none of a repository's keys.
 const WRONG_PASSWORD: &str = "wrong password";
 
@@ -455,6 +460,8 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
         (RETENTION_ADVICE.to_owned(), "After removing the rules,")
     } else if cause.contains(UNKNOWN_CA) {
         (TRUST_CA.to_owned(), "Then")
+    } else if cause.contains(EXPIRED_CERTIFICATE) {
+        (RENEW_CERTIFICATE.to_owned(), "Then")
     } else if cause.contains(WRONG_PASSWORD) {
         (MATCH_PASSWORD.to_owned(), "Then")
     } else if failure == Some(BackupFailure::OtherData) && !record.service.is_empty() {

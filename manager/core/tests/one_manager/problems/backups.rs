@@ -564,6 +564,13 @@ fn each_locked_repository_gets_the_command_that_unlocks_it() {
 }
 
 #[test]
+fn an_expired_certificate_of_the_storage_is_to_be_renewed() {
+    let swarm = fail_two_stacks("restic failed (exit status: 1): x509: certificate has expired or is not yet valid");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.starts_with("Renew the storage's certificate"), "{fix}");
+}
+
+#[test]
 fn the_advice_for_shrunk_data_restores_the_larger_backup() {
     let mut swarm = with_default_backups();
     end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
