@@ -337,6 +337,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         LoggedError::MissingFile,
         &[
             "filenotfounderror",
+            "can't open file '*no such file",
             "enoent: no such file",
             "failed to open stream: no such file",
             "java.nio.file.nosuchfileexception",

@@ -6,7 +6,8 @@
 use shoal_proto::model::{LoggedError, ServiceMode, ServiceSpec, UpdateOrder};
 
 use super::remedies::{fresh_container, in_compose_file, more_processes, up_command};
-use crate::names::shell_word;
+use crate::names::{name_list, shell_word};
+use crate::store::mounts::local_mounts;
 
 /// The lowest limit of open files that a remedy advises. It is the kernel's default hard limit, which any node can grant.
 const OPEN_FILES_MIN: i64 = 4096;
@@ -255,6 +256,18 @@ fn for_missing_file(spec: &ServiceSpec) -> String {
          container, {} brings it back; if the image lacks it, correct the image",
         fresh_container(spec)
     )
+}
+
+/// Returns a sentence if the program may lack a file because a volume hides it.
+pub(crate) fn hidden_files(spec: &ServiceSpec, error: LoggedError) -> Option<String> {
+    let targets: Vec<String> = local_mounts(&spec.task).map(|mount| mount.target.to_owned()).collect();
+    if targets.is_empty() || !matches!(error, LoggedError::MissingFile | LoggedError::MissingCode) {
+        return None;
+    }
+    Some(format!(
+        "If that is in {}, the volume there hides the files of a new image: mount it only where the data is.",
+        name_list(targets)
+    ))
 }
 
 fn for_missing_secret(spec: &ServiceSpec) -> String {

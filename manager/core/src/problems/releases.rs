@@ -210,6 +210,14 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
     {
         cause = format!("{cause} The log of {} reported {logged}.", failure.service);
     }
+    let released = entries.iter().find(|entry| entry.name == failure.service);
+    if let Some(spec) = released.and_then(|entry| entry.after.as_deref())
+        && let Some(hint) = failure
+            .logged_error
+            .and_then(|error| logged_errors::hidden_files(spec, error))
+    {
+        cause = format!("{cause} {hint}");
+    }
     if let Some(clause) = reverted_guards_of(failure)
         && !cause.contains(clause)
     {

@@ -15,6 +15,8 @@ pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
     let code = if image == "logs-and-is-killed" { 137 } else { 1 };
     let error = if image == "logs-and-finds-damage" {
         LoggedError::DamagedData
+    } else if image == "logs-and-lacks-a-file" {
+        LoggedError::MissingFile
     } else {
         LoggedError::OpenFiles
     };
@@ -257,4 +259,14 @@ fn a_revert_that_removes_the_task_keeps_its_error() {
         cause.ends_with("The log of shop_web reported too many open files."),
         "{cause}"
     );
+}
+
+#[test]
+fn a_release_that_lacks_a_file_names_the_volume_that_may_hide_it() {
+    let mut swarm = Swarm::new();
+    let spec = with_volume(in_stack("shop", "web", service("logs-and-lacks-a-file", 1)));
+    swarm.release(spec, true);
+    swarm.wait(200);
+    let cause = &swarm.announced()[0].problem.cause;
+    assert!(cause.contains("If that is in /data, the volume there hides"), "{cause}");
 }
