@@ -233,6 +233,10 @@ fn reply(tables: &Tables, revision: &StackRevision, written: WrittenObjects) -> 
             warnings.extend(egress_warning(tables, after));
         }
         warnings.extend(route_guards::lost_host_warnings(tables, &changes().collect::<Vec<_>>()));
+        for removed in entries().filter(|entry| entry.after.is_none()) {
+            let spec = removed.before.as_deref();
+            warnings.extend(spec.and_then(|spec| route_guards::lost_sign_in_warning(tables, spec)));
+        }
         if revision.policy.is_atomic
             && !revision.policy.keeps_secrets
             && let Some(secrets) = advance::reverted_secrets(tables, entries())

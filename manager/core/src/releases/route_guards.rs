@@ -1,9 +1,9 @@
 //! Finds the *guards* that a rollback undoes. A guard is a label that restricts who can use a service's routes, or how.
-//! It also finds the hosts that a release leaves without a route.
+//! It also finds the hosts that a release leaves without a route, or without their sign-in service.
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{ReleaseFailure, Route, ServiceSpec};
+use shoal_proto::model::{ReleaseFailure, Route, Service, ServiceSpec};
 use shoal_syntax::label::{self, RouteOption};
 
 use crate::labels::routes::effective_routes;
@@ -149,6 +149,30 @@ pub(super) fn lost_host_warnings(tables: &Tables, changes: &[(Option<&ServiceSpe
     });
     let warning = |host| format!("WARNING: this release removes the last route of {host}, so its visitors get errors");
     lost.into_iter().map(warning).collect()
+}
+
+/// Warns if a release removes a service that the routes of other stacks use for sign-in. It names none of those, because
+/// the user may not see their stacks.
+pub(super) fn lost_sign_in_warning(tables: &Tables, removed: &ServiceSpec) -> Option<String> {
+    let uses_removed = |service: &Service| {
+        let routes = tables
+            .route_spec(service.id)
+            .into_iter()
+            .flat_map(|spec| spec.with_options());
+        let mut sign_ins = routes.filter_map(|(_, options)| options.middleware.as_ref()?.forward_auth.as_ref());
+        sign_ins.any(|auth| auth.service == removed.name)
+    };
+    let mut others = tables
+        .services()
+        .filter(|service| service.spec.stack() != removed.stack());
+    others.any(|service| uses_removed(service)).then(|| {
+        format!(
+            "WARNING: this release removes {}, which routes outside this stack use for sign-in, so their visitors get \
+             errors until their label {} is changed",
+            removed.name,
+            label::ROUTE_FORWARD_AUTH
+        )
+    })
 }
 
 /// Returns the routes of `spec` whose host and path `other` lacks.

@@ -5,9 +5,10 @@ use std::time::Duration;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    ActorKind, AlertRequest, Availability, ControlRequest, FailingRoute, HealthReport, MountKind, PathFaults,
-    ProbeFault, ProbeFinding, RestartCondition, Rule, ServiceMode, ServiceSpec, Severity, SilenceScope, TaskExit,
-    TaskState, TaskStatus, Timestamp, UpdateOrder,
+    ActorKind, AlertRequest, Availability, ControlReply, ControlRequest, FailingRoute, HealthReport, Id, MountKind,
+    PathFaults, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RestartCondition, RevisionId, Rule,
+    ServiceMode, ServiceSpec, Severity, SilenceScope, StackSpecs, TaskExit, TaskState, TaskStatus, Timestamp,
+    UpdateOrder,
 };
 
 use super::incidents::with_volume;
@@ -119,6 +120,36 @@ fn the_sign_in_service_of_two_stacks_is_scaled_to_zero() {
     }
     change(&mut swarm.host, |spec| spec.mode = service("auth", 0).mode);
     expect(&mut swarm, "Nobody can sign in", "shoal service scale web=1");
+}
+
+#[test]
+fn a_release_warns_if_it_removes_the_sign_in_service_of_another_stack() {
+    let mut swarm = Swarm::new();
+    let gate = with_routes(&["http://sso.test"], in_stack("shop", "gate", service("gate", 1)));
+    swarm.release(gate, false);
+    swarm.wait(30);
+    let site = with_routes(&[SITE], in_stack("admin", "site", service("site", 1)));
+    swarm.create(labelled("route.forward-auth", "shop_gate:80/check", site));
+    let release = Box::new(Release {
+        id: RevisionId::from_random(1),
+        stack: "shop".to_owned(),
+        policy: ReleasePolicy::default(),
+        target: ReleaseTarget::Specs(StackSpecs {
+            services: vec![(in_stack("shop", "renamed", service("gate", 1)), Vec::new())],
+            prune: Some(Vec::new()),
+            ..StackSpecs::default()
+        }),
+    });
+    let reply = swarm.host.request(ControlRequest::Release { release });
+    let Ok(ControlReply::Revisions(views)) = reply else {
+        panic!("{reply:?}")
+    };
+    let warnings = views[0].warnings.concat();
+    assert!(
+        warnings.contains("removes shop_gate, which routes outside"),
+        "{warnings}"
+    );
+    assert!(!warnings.contains("admin"), "{warnings}");
 }
 
 #[test]
