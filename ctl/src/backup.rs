@@ -262,11 +262,13 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
     if result.is_err()
         && !has_time
         && let [slot] = slots.as_slice()
-        && let Some(backup) = &slot.backup
+        && slot.backup.is_some()
+        && let Some(last_attempt) = slot.last.get("backup")
     {
+        // The backup's own time in the status is that of its start, which is before that of its snapshot.
         note(&format!(
             "Later backups will have the present data. To restore the one that was meant, add --at {}.",
-            backup.time
+            last_attempt.time
         ));
     }
     result?;

@@ -43,7 +43,12 @@ fn the_flags_of_the_two_kinds_of_restore_do_not_mix() {
 
 #[test]
 fn a_failed_restore_names_the_time_of_the_backup_that_it_meant() {
-    let slots = json!([{"Subject": "db.1", "NodeUp": true, "Backup": {"Time": "2026-01-02T03:04:05Z"}}]);
+    let slots = json!([{
+        "Subject": "db.1",
+        "NodeUp": true,
+        "Backup": {"Time": "2026-01-02T03:04:00Z"},
+        "Last": {"backup": {"Time": "2026-01-02T03:04:05Z"}},
+    }]);
     let fake = FakeDaemon::start(move |request| {
         if request.target.contains("/restore") {
             error_response(500, "the storage is down")
