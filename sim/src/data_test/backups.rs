@@ -396,6 +396,21 @@ fn a_restore_does_not_choose_the_scheduled_backup_that_was_in_progress() {
     });
 }
 
+#[test]
+fn a_second_restore_takes_the_backup_of_the_restored_data_and_not_the_one_that_was_passed_over() {
+    let mut swarm = start_with_schedule("* * * * *");
+    let at = Some(swarm.world.now());
+    swarm.run_for(seconds(5));
+    perform(&mut swarm, BackupAction::Backup, Activity::Backup);
+    let passed_over = backup_record(&swarm).unwrap().backup.as_ref().unwrap().at;
+    perform(&mut swarm, BackupAction::Restore { at, node: None }, Activity::Restore);
+    swarm.wait_until("the restored data is being backed up", |swarm| {
+        backup_record(swarm).is_some_and(|record| record.job(Activity::Backup).is_some())
+    });
+    perform(&mut swarm, RESTORE, Activity::Restore);
+    assert!(backup_record(&swarm).unwrap().backup.as_ref().unwrap().at > passed_over);
+}
+
 fn backup_failures(swarm: &Swarm) -> u32 {
     backup_record(swarm).unwrap().outcomes[&Activity::Backup].failures
 }

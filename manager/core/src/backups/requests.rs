@@ -28,7 +28,7 @@ use crate::reconcile::execute_all;
 use crate::store::{PendingState, Tables};
 use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, is_up};
 use crate::volumes::default_backups::is_left_out;
-use crate::volumes::{default_backups, records};
+use crate::volumes::{default_backups, lost, records};
 
 /// Describes the records that `SERVICE[.SLOT]` names, or all records. An empty reference names the swarm's own state.
 pub(crate) fn list(
@@ -372,7 +372,8 @@ fn before_scheduled_backup(draft: &Draft<'_>) -> Option<Timestamp> {
         .iter()
         .rfind(|job| job.work.activity() == Some(Activity::Backup))?;
     let is_scheduled = matches!(job.work, DataWork::Backup { is_scheduled: true, .. });
-    if !is_scheduled || record.backup.is_none() {
+    // After a restore to an earlier time, the backup in progress has the restored data, and the last one does not.
+    if !is_scheduled || record.backup.is_none() || lost::has_rejected_last_backup(record) {
         return None;
     }
     // A backup's time is from its node's clock, so keep as far as possible from both backups.
