@@ -194,7 +194,12 @@ fn of_release(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt> {
         return None;
     }
     let revisions = tables.stack_revisions(subject.stack.as_deref()?);
-    let failure = revisions.iter().rev().find_map(|revision| revision.failure.as_ref())?;
+    let revision = revisions.iter().rfind(|revision| revision.failure.is_some())?;
+    let failure = revision.failure.as_ref()?;
+    // The problem may be that of a later change, which the archived log would not explain.
+    if revision.meta.updated_at.max(revision.since) + EXCERPT_LEAD < record.problem.since {
+        return None;
+    }
     // The stack is the subject if the revert has removed the service.
     if !subject.service.is_empty() && failure.service != subject.service {
         return None;
