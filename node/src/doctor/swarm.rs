@@ -53,9 +53,9 @@ impl SwarmDoctor {
             Ok(nodes) => nodes,
             Err(failure) => {
                 let fix = if failure.code == Some(ErrorCode::NoLeader) {
-                    "first run 'shoal node ls' on another manager: if that works, only this one is cut off, so repair its \
-                     links; otherwise bring back a majority of the managers, and only if they are lost for good, run \
-                     'shoal swarm recover'"
+                    "first run 'shoal node ls' on another manager: if that works, only this one is cut off, so repair \
+                     its links; otherwise bring back a majority of the managers, and only if they are lost for good, \
+                     run 'shoal swarm recover'"
                 } else {
                     "check the links between the managers, and run this command again"
                 };

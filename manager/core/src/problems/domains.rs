@@ -191,7 +191,7 @@ fn describe(
     Some(problem(rule, subject, now, &title, &cause, &fix))
 }
 
-/// Describes the nodes to which the domain still leads, although they have stopped serving routes since the last answer.
+/// Describes the nodes that have stopped serving routes since the last answer, although the domain still leads to them.
 fn describe_lost_proxies(
     tables: &Tables,
     name: &str,

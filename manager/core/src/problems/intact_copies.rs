@@ -17,9 +17,9 @@ pub(super) fn shrunk_data(record: &BackupRecord) -> Option<(String, String)> {
     if details.warning.contains(SnapshotOptions::LEFT_OUT) {
         let title = format!("The backup of {subject} leaves out a mount, and has shrunk to half or less");
         let fix = format!(
-            "If you have moved data to that mount, nothing is lost: include it as the cause says, and run `shoal backup \
-             create {subject}`. Only if data is missing, run `shoal backup restore {subject} --at {}`, which sets the \
-             present files aside.",
+            "If you have moved data to that mount, nothing is lost: include it as the cause says, and run \
+             `shoal backup create {subject}`. Only if data is missing, run `shoal backup restore {subject} --at {}`, \
+             which sets the present files aside.",
             utc(larger_backup_at)
         );
         return Some((title, fix));

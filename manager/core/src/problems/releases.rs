@@ -443,7 +443,7 @@ pub(super) fn describe_closed_port(reason: &str) -> Option<String> {
     ))
 }
 
-/// Begins the reason of a release that one of those steps has failed.
+/// Begins the failure's reason if a `pre_start` step has failed the release.
 const PRE_START_STEP: &str = "pre_start step";
 
 /// Parts of the errors of a task whose image could not be pulled.

@@ -151,8 +151,8 @@ pub(super) fn lost_host_warnings(tables: &Tables, changes: &[(Option<&ServiceSpe
     lost.into_iter().map(warning).collect()
 }
 
-/// Warns if a release removes a service that the routes of other stacks use for sign-in. It names none of those, because
-/// the user may not see their stacks.
+/// Warns if a release removes a service that the routes of other stacks use for sign-in. It names none of those,
+/// because the user may not see their stacks.
 pub(super) fn lost_sign_in_warning(tables: &Tables, removed: &ServiceSpec) -> Option<String> {
     let uses_removed = |service: &Service| {
         let routes = tables
