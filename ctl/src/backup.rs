@@ -27,6 +27,7 @@ use self::task_start::await_tasks;
 use self::watch::follow;
 use crate::flags::WaitFlags;
 use crate::flags::timestamp::unix_timestamp;
+use crate::limits::BACKUP_TIME_TOLERANCE;
 use crate::output::ListFormat;
 use crate::swarm::{self, RestoreFlags};
 
@@ -281,7 +282,7 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
         watch::await_state_backup(client, &restored).await;
     } else {
         for (before, after) in slots.iter().zip(&restored) {
-            if let Some(warning) = undone_restore(before, after) {
+            if let Some(warning) = undone_restore(before, after).or_else(|| older_than_latest(before, after)) {
                 note(&warning);
             }
         }
@@ -303,6 +304,20 @@ fn undone_restore(before: &BackupStatus, after: &BackupStatus) -> Option<String>
             "WARNING: the previous restore had passed over this backup. To return to the one that it chose, run \
              `shoal backup restore {} --at {chosen}`",
             after.subject
+        )
+    })
+}
+
+/// Returns a warning if the restore has taken an earlier backup than the latest that was known before it.
+fn older_than_latest(before: &BackupStatus, after: &BackupStatus) -> Option<String> {
+    let latest = before.backup.as_ref()?;
+    let taken = after.backup.as_ref()?;
+    let is_older = taken.time.0 + BACKUP_TIME_TOLERANCE < latest.time.0;
+    is_older.then(|| {
+        format!(
+            "WARNING: this backup is older than the latest one, of {}, which retention may have removed: see `shoal \
+             backup ls {}`",
+            latest.time, after.subject
         )
     })
 }
@@ -386,4 +401,19 @@ fn confirm_failover(slot: &BackupStatus) -> Result<(), Error> {
     Err(Error::Activity {
         message: message.to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_of_an_earlier_backup_than_the_latest_gets_a_warning() {
+        let status = |time: &str| -> BackupStatus {
+            serde_json::from_value(serde_json::json!({"Backup": {"Time": time}})).unwrap()
+        };
+        let before = status("2026-01-02T03:04:05.9Z");
+        assert_eq!(older_than_latest(&before, &status("2026-01-02T03:04:05Z")), None);
+        assert!(older_than_latest(&before, &status("2026-01-01T03:04:05Z")).is_some());
+    }
 }

@@ -119,6 +119,9 @@ pub(crate) const BACKUP_SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// should not wait for a database's whole recovery.
 pub(crate) const RESTORED_TASK_WAIT: Duration = Duration::from_secs(10);
 
+/// How much earlier than its start a backup's own time may be. That time is in whole seconds, from another clock.
+pub(crate) const BACKUP_TIME_TOLERANCE: Duration = Duration::from_secs(10);
+
 /// How many levels of subdirectories an import searches for Traefik's dynamic files. The search may start at the root
 /// of a large repository.
 pub(crate) const TRAEFIK_DIRECTORY_DEPTH: usize = 3;

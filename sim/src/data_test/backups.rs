@@ -389,8 +389,16 @@ fn a_restore_does_not_choose_the_scheduled_backup_that_was_in_progress() {
         job.is_some_and(|job| job.issued_at.is_some())
     });
     let latest = backup_record(&swarm).unwrap().backup.as_ref().unwrap().at;
+    // A manual backup that waits behind it changes nothing.
+    backup_request(&mut swarm, BackupAction::Backup).unwrap();
     assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored the backup");
-    assert_eq!(backup_record(&swarm).unwrap().backup.as_ref().unwrap().at, latest);
+    let record = backup_record(&swarm).unwrap();
+    assert_eq!(record.backup.as_ref().unwrap().at, latest);
+    let last_backup = record.outcomes[&Activity::Backup].details.backup.as_ref();
+    assert!(
+        last_backup.is_none_or(|(_, at)| *at == latest),
+        "no backup has run to its retention"
+    );
     swarm.wait_until("the restored data is backed up", |swarm| {
         backup_record(swarm).is_some_and(|record| record.backup.as_ref().unwrap().at > latest)
     });

@@ -350,7 +350,7 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     };
     switch::check_can_commit(&draft.slot, &draft.record, &planned)?;
     sharers::check_no_failover_first(draft, &planned)?;
-    let at = at.or_else(|| before_scheduled_backup(draft));
+    let at = at.or_else(|| stop_scheduled_backup(draft));
     draft.add_job(
         node,
         DataWork::Restore {
@@ -363,22 +363,21 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     Ok(())
 }
 
-/// Returns a time that excludes the scheduled backup in progress, if there is one. A restore waits for that backup and
-/// would then choose it, although it has the very data that the user wants to replace.
-fn before_scheduled_backup(draft: &Draft<'_>) -> Option<Timestamp> {
+/// Stops the scheduled backup that is running, if there is one, and returns a time that excludes it.
+///
+/// It has the very data that the user wants to replace. A restore would choose it if its snapshot is already stored,
+/// and its retention could remove the backup that the user means. It stays due, so it is made again afterwards.
+fn stop_scheduled_backup(draft: &mut Draft<'_>) -> Option<Timestamp> {
     let record = &draft.record;
-    let job = record
-        .jobs
-        .iter()
-        .rfind(|job| job.work.activity() == Some(Activity::Backup))?;
-    let is_scheduled = matches!(job.work, DataWork::Backup { is_scheduled: true, .. });
-    // After a restore to an earlier time, the backup in progress has the restored data, and the last one does not.
-    if !is_scheduled || record.backup.is_none() || lost::has_rejected_last_backup(record) {
+    // After a restore to an earlier time, the running backup has the restored data, and the last one does not.
+    if record.backup.is_none() || lost::has_rejected_last_backup(record) {
         return None;
     }
-    // A backup's time is from its node's clock, so keep as far as possible from both backups.
+    let is_scheduled = |job: &DataJob| matches!(job.work, DataWork::Backup { is_scheduled: true, .. });
+    let start = record.jobs.iter().find(|job| is_scheduled(job))?.issued_at?;
     let previous_end = record.outcomes.get(&Activity::Backup)?.at;
-    let start = job.issued_at.unwrap_or(draft.now);
+    draft.record.jobs.retain(|job| !is_scheduled(job));
+    // A backup's time is from its node's clock, so keep as far as possible from both backups.
     Some(Timestamp(previous_end.0.midpoint(start.0)))
 }
 
