@@ -13,10 +13,13 @@ pub(crate) fn replaced_volumes(before: &ServiceSpec, after: &ServiceSpec) -> Vec
     for mount in &before.task.container.mounts {
         let mounts_after = &after.task.container.mounts;
         let successor = mounts_after.iter().find(|other| other.target == mount.target);
-        if mount.replaces_anonymous() && successor.is_none() {
+        if mount.replaces_anonymous() && !successor.is_some_and(Mount::replaces_anonymous) {
+            let risk = match successor {
+                Some(_) => "",
+                None => "; if its image has lost that VOLUME, each release now deletes the files there",
+            };
             changes.push(format!(
-                "{} no longer gets its anonymous volume at {}, as when its image has lost that VOLUME, and starts \
-                 without that data; the volume is kept, but each release deletes the files that are in no volume",
+                "{} no longer gets its anonymous volume at {}; that volume is kept, but its data is not copied{risk}",
                 after.name, mount.target
             ));
         }
@@ -79,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_anonymous_volume_counts_only_if_nothing_takes_its_place() {
+    fn an_anonymous_volume_counts_unless_it_is_renewed() {
         let with_volume = |source: &str| {
             let mut options = VolumeOptions::default();
             options.labels.insert(ANONYMOUS.to_owned(), "true".to_owned());
@@ -95,5 +98,14 @@ mod tests {
         let changes = replaced_volumes(&before, &ServiceSpec::default()).concat();
         assert!(changes.contains("its anonymous volume at /uploads"), "{changes}");
         assert!(replaced_volumes(&before, &with_volume("renewed")).is_empty());
+
+        let mut named = ServiceSpec::default();
+        let kind = MountKind::Volume {
+            source: "uploads".to_owned(),
+            options: VolumeOptions::default(),
+        };
+        named.task.container.mounts.push(Mount::new(kind, "/uploads"));
+        let changes = replaced_volumes(&before, &named).concat();
+        assert!(changes.ends_with("its data is not copied"), "{changes}");
     }
 }
