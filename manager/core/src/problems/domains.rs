@@ -11,8 +11,9 @@ use shoal_proto::model::{FloatingStatus, NodeId, Problem, ProxySettings, Rule, S
 
 use super::check::problem;
 use super::routes::host_subject;
+use super::task_fixes::for_waiting;
 use crate::alerts::delay_cap;
-use crate::constraint;
+use crate::constraint::{self, ConstraintFix};
 use crate::limits::{DOMAIN_LOOKUP_INTERVAL, DOMAIN_LOOKUP_PERIOD, DOMAIN_LOOKUPS_MAX, DOMAIN_REPAIRED_AFTER};
 use crate::names::{display_name, name_list};
 use crate::routes;
@@ -210,6 +211,7 @@ fn describe_lost_proxies(
     }
     // A swarm without any proxy has a problem of its own.
     let other = tables.nodes().find(|node| routes::is_selected(&settings, node))?;
+    let (site, ..) = tables.host_services(name).next()?;
     let hosts = name_list(lost.iter().map(|proxy| proxy.name.clone()).collect());
     let addresses = name_list(lost.iter().map(|proxy| proxy.address.to_string()).collect());
     let title = format!("The domain {name} leads to {hosts}, where routes are no longer served");
@@ -228,8 +230,14 @@ fn describe_lost_proxies(
             proxy.name,
             settings.nodes.join(",")
         );
-        let remedy = constraint::remedy(&settings.nodes, node).text(node);
-        fix += &format!(" To let {} serve them again instead, {remedy}.", proxy.name);
+        let remedy = constraint::remedy(&settings.nodes, node);
+        let step = match remedy {
+            ConstraintFix::Label(_) => for_waiting(&site.spec, &remedy.text(node)),
+            ConstraintFix::Change(_) | ConstraintFix::RemoveOne(..) => {
+                "Correct the setting with shoal swarm update --proxy-nodes CONSTRAINT.".to_owned()
+            }
+        };
+        fix += &format!(" Or let {} serve them again. {step}", proxy.name);
     }
     let subject = host_subject(tables, name)?;
     let mut event = problem(Rule::DomainAddressChanged, subject, now, &title, &cause, &fix);

@@ -3,11 +3,12 @@
 use std::net::IpAddr;
 
 use shoal_manager_core::Input;
-use shoal_proto::model::{Rule, Severity};
+use shoal_proto::model::{ControlRequest, Rule, Severity};
 use shoal_syntax::label::PROXY_NODES;
 
 use super::causes::labelled;
 use super::{Swarm, service, with_routes};
+use crate::host::node;
 
 const NODE: &[[u8; 4]] = &[[10, 0, 0, 2]];
 const OUTSIDE: &[[u8; 4]] = &[[192, 0, 2, 1]];
@@ -93,6 +94,33 @@ fn a_domain_that_leads_to_a_node_which_stops_serving_routes_is_announced_once() 
             assert!(record.problem.cause.contains("node.role==manager"), "{record:?}");
         }
     }
+}
+
+#[test]
+fn the_fix_gives_a_node_the_label_that_the_proxies_need() {
+    let mut swarm = Swarm::new();
+    let site = with_routes(&["http://shop.test"], service("web", 1));
+    swarm.create(labelled("route.probe", "/", site));
+    let manager = swarm.host.plane.tables().node(node()).unwrap();
+    let mut spec = manager.spec.clone();
+    spec.labels.insert("edge".to_owned(), "yes".to_owned());
+    let version = manager.meta.version;
+    swarm.send(ControlRequest::UpdateNode {
+        node: node(),
+        version,
+        spec,
+    });
+    answer_next_lookup(&mut swarm, NODE);
+    swarm.set_label(PROXY_NODES, "node.labels.edge==yes").unwrap();
+    answer_next_lookup(&mut swarm, NODE);
+    swarm.wait(5);
+    let mut records = swarm.records(true);
+    records.retain(|record| record.problem.rule == Rule::DomainAddressChanged);
+    let command = records[0].problem.fix.split('`').nth(1).unwrap();
+    assert!(
+        command.starts_with("shoal node update --label-add edge=yes "),
+        "{command}"
+    );
 }
 
 #[test]
