@@ -21,6 +21,7 @@ mod tests;
 pub(crate) use affected::{affected_subjects, with_recoveries};
 pub(crate) use due::{causes, end_release_failures};
 pub use due::{delay_cap, is_due, silenced_until, skip_unheard};
+pub(crate) use excerpt::LOG_OF_TASK;
 pub use excerpt::{Excerpt, LogSource};
 pub use message::{Item, Message, Purpose};
 pub use outage::DescribeOutage;

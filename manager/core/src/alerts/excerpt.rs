@@ -8,11 +8,13 @@ use shoal_proto::model::{
 use shoal_syntax::colors::without_colors;
 
 use super::message::{shorten, without_controls};
-use crate::explain::logged_errors::LOG_OF_TASK;
 use crate::limits::{EXCERPT_LEAD, EXCERPT_LINE_BYTES, EXCERPT_LINES, EXCERPT_LINES_READ};
 use crate::names::task_name;
 use crate::predicates::{has_failed, is_live};
 use crate::store::Tables;
+
+/// Precedes the task's name in the cause of a site's failure.
+pub(crate) const LOG_OF_TASK: &str = "The log of task";
 
 /// The words with which common programs and log formats mark an error.
 const ERROR_WORDS: [&str; 8] = [

@@ -12,9 +12,6 @@ use crate::store::mounts::local_mounts;
 /// The lowest limit of open files that a remedy advises. It is the kernel's default hard limit, which any node can grant.
 const OPEN_FILES_MIN: i64 = 4096;
 
-/// Precedes the task's name in the cause of a site's failure.
-pub(crate) const LOG_OF_TASK: &str = "The log of task";
-
 // The remedies that are the same for every service
 const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, and deploy it";
 const FOR_FILE_PERMISSION: &str =
