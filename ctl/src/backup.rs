@@ -264,12 +264,12 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
         && !has_time
         && let [slot] = slots.as_slice()
         && slot.backup.is_some()
-        && let Some(last_attempt) = slot.last.get("backup")
     {
-        // The backup's own time in the status is that of its start, which is before that of its snapshot.
+        // It prints no time, because `--at` would take an earlier backup if retention has removed this one.
         note(&format!(
-            "Later backups will have the present data. To restore the one that was meant, add --at {}.",
-            last_attempt.time
+            "WARNING: later backups will have the present data, and their retention may remove the one that you mean. \
+             Find it with `shoal backup ls {}`, and repeat the restore soon with --at and its time.",
+            slot.subject
         ));
     }
     result?;

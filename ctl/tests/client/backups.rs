@@ -42,12 +42,11 @@ fn the_flags_of_the_two_kinds_of_restore_do_not_mix() {
 }
 
 #[test]
-fn a_failed_restore_names_the_time_of_the_backup_that_it_meant() {
+fn a_failed_restore_warns_that_the_latest_backup_will_change() {
     let slots = json!([{
         "Subject": "db.1",
         "NodeUp": true,
         "Backup": {"Time": "2026-01-02T03:04:00Z"},
-        "Last": {"backup": {"Time": "2026-01-02T03:04:05Z"}},
     }]);
     let fake = FakeDaemon::start(move |request| {
         if request.target.contains("/restore") {
@@ -58,9 +57,9 @@ fn a_failed_restore_names_the_time_of_the_backup_that_it_meant() {
     });
     let (code, _, error) = run(&fake, "backup restore db");
     assert_eq!(code, Some(1));
-    assert!(error.contains("add --at 2026-01-02T03:04:05Z"), "{error}");
+    assert!(error.contains("`shoal backup ls db.1`"), "{error}");
     let (_, _, error) = run(&fake, "backup restore --at 1h db");
-    assert!(!error.contains("add --at"), "{error}");
+    assert!(!error.contains("backup ls"), "{error}");
 }
 
 #[test]
