@@ -224,6 +224,12 @@ pub(crate) const RESTIC_OPEN_STALL: Duration = Duration::from_secs(30);
 /// How long restic may transfer nothing during a backup, a restore, a check or a prune.
 pub(crate) const RESTIC_STALL: Duration = Duration::from_mins(10);
 
+/// How long an interrupted restic may take to remove its lock. That is one request to the storage.
+pub(crate) const RESTIC_EXIT_TIME: Duration = Duration::from_secs(3);
+
+/// How often it is checked whether an interrupted restic has exited.
+pub(crate) const RESTIC_EXIT_POLL: Duration = Duration::from_millis(20);
+
 /// The bytes that restic must transfer to count as active. Its retries and status lines alone stay below this during
 /// either stall timeout.
 pub(crate) const RESTIC_ACTIVITY_BYTES: u64 = 256 << 10;

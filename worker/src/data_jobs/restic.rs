@@ -9,16 +9,20 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use shoal_engine::Background;
 use shoal_proto::model::{Repository, Timestamp};
 use time::OffsetDateTime;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 
 use super::history::{BackupEntry, TAG};
 use crate::connection::StepError;
-use crate::limits::{DATA_JOB_PROGRESS_INTERVAL, RESTIC_ACTIVITY_BYTES, RESTIC_LINE_BYTES_MAX, RESTIC_OPEN_STALL};
+use crate::limits::{
+    DATA_JOB_PROGRESS_INTERVAL, RESTIC_ACTIVITY_BYTES, RESTIC_EXIT_POLL, RESTIC_EXIT_TIME, RESTIC_LINE_BYTES_MAX,
+    RESTIC_OPEN_STALL,
+};
 
 const PROGRAM: &str = "restic";
 /// The variables that restic inherits from the daemon, in upper or lower case.
@@ -68,6 +72,29 @@ impl From<Failure> for StepError {
 pub(super) struct Transferred {
     pub(super) read: u64,
     pub(super) written: u64,
+}
+
+/// A running restic, which ends when this is dropped.
+struct Process {
+    child: Child,
+    /// It may have a lock in the repository. If it is killed, that blocks the backups of other nodes for 30 minutes.
+    may_hold_lock: bool,
+}
+
+impl Drop for Process {
+    /// Lets restic remove its lock before it is killed. This blocks, because the job next deletes the files that restic
+    /// reads. Only the threads of jobs run commands that lock.
+    fn drop(&mut self) {
+        let pid = self.child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
+        let Some(pid) = pid else { return };
+        if !self.may_hold_lock || kill_process(pid, Signal::INT).is_err() {
+            return;
+        }
+        let deadline = Instant::now() + RESTIC_EXIT_TIME;
+        while matches!(self.child.try_wait(), Ok(None)) && Instant::now() < deadline {
+            std::thread::sleep(RESTIC_EXIT_POLL);
+        }
+    }
 }
 
 #[must_use]
@@ -132,14 +159,21 @@ impl Restic {
         {
             background.confine_backup(pid);
         }
+        // The pipes outlive the process, so that its last message does not end it with SIGPIPE.
+        let mut stdout = child.stdout.take();
+        let mut stderr = child.stderr.take();
+        let mut process = Process {
+            child,
+            may_hold_lock: !command.as_std().get_args().any(|argument| argument == "--no-lock"),
+        };
         let mut output = VecDeque::new();
         let mut errors = VecDeque::new();
-        let stdout = read_lines(child.stdout.take(), &mut output);
-        let stderr = read_lines(child.stderr.take(), &mut errors);
-        let stalled = watch_transfers(child.id().unwrap_or_default(), stall, report);
+        let stdout = read_lines(stdout.as_mut(), &mut output);
+        let stderr = read_lines(stderr.as_mut(), &mut errors);
+        let stalled = watch_transfers(process.child.id().unwrap_or_default(), stall, report);
 
         let outcome = tokio::select! {
-            exited = async { tokio::try_join!(child.wait(), stdout, stderr) } => match exited {
+            exited = async { tokio::try_join!(process.child.wait(), stdout, stderr) } => match exited {
                 Ok((status, ..)) if status.success() => Ok(()),
                 Ok((status, ..)) if status.code().is_none() && self.oom_kills() > earlier_oom_kills => {
                     Err(format!("restic was killed: {}", Background::OUT_OF_MEMORY))
@@ -318,5 +352,47 @@ async fn watch_transfers(pid: u32, stall: Duration, report: impl Fn(Transferred)
             active_bytes = read + written;
             active_at = Instant::now();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::os::fd::OwnedFd;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cancelled_command_can_remove_its_lock() {
+        let directory = tempfile::tempdir().unwrap();
+        let lock = directory.path().join("lock");
+        let restic = Restic {
+            repository: Repository {
+                location: String::new(),
+                environment: BTreeMap::new(),
+                keep: Vec::new(),
+                swarm: String::new(),
+                has_backups: false,
+            },
+            cache: PathBuf::new(),
+            background: None,
+        };
+        // It reports on its stdin that it has the lock.
+        let script = "trap 'echo cleaning up; rm lock; exit 1' INT; : > lock; exec 3<&0; (echo >&3; cat <&3) & wait";
+        let (mut socket, stdin) = tokio::net::UnixStream::pair().unwrap();
+        let stdin = stdin.into_std().unwrap();
+        stdin.set_nonblocking(false).unwrap();
+        let mut command = Command::new("env");
+        command.args(["--default-signal=INT", "sh", "-c", script]);
+        command
+            .current_dir(&directory)
+            .stdout(Stdio::piped())
+            .kill_on_drop(true);
+        command.stdin(OwnedFd::from(stdin));
+        tokio::select! {
+            result = restic.run(command, RESTIC_OPEN_STALL, drop) => panic!("it has ended: {result:?}"),
+            ready = socket.read_u8() => assert_eq!(ready.unwrap(), b'\n'),
+        }
+        assert!(!lock.exists());
     }
 }
