@@ -405,6 +405,21 @@ fn a_restore_does_not_choose_the_scheduled_backup_that_was_in_progress() {
 }
 
 #[test]
+fn a_restore_to_a_time_does_not_wait_for_the_retention_of_a_scheduled_backup() {
+    let mut swarm = start_with_schedule("* * * * *");
+    let at = Some(swarm.world.now());
+    swarm.wait_until("a backup is in progress", |swarm| {
+        let job = backup_record(swarm).and_then(|record| record.job(Activity::Backup));
+        job.is_some_and(|job| job.issued_at.is_some())
+    });
+    let last_backup = |swarm: &Swarm| backup_record(swarm).unwrap().outcomes[&Activity::Backup].clone();
+    let before = last_backup(&swarm);
+    backup_request(&mut swarm, BackupAction::Restore { at, node: None }).unwrap();
+    assert_eq!(backup_record(&swarm).unwrap().job(Activity::Backup), None);
+    assert_eq!(last_backup(&swarm), before);
+}
+
+#[test]
 fn a_second_restore_takes_the_backup_of_the_restored_data_and_not_the_one_that_was_passed_over() {
     let mut swarm = start_with_schedule("* * * * *");
     let at = Some(swarm.world.now());

@@ -350,7 +350,8 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
     };
     switch::check_can_commit(&draft.slot, &draft.record, &planned)?;
     sharers::check_no_failover_first(draft, &planned)?;
-    let at = at.or_else(|| stop_scheduled_backup(draft));
+    let before_stopped_backup = stop_scheduled_backup(draft);
+    let at = at.or(before_stopped_backup);
     draft.add_job(
         node,
         DataWork::Restore {
