@@ -265,10 +265,10 @@ async fn restore(args: RestoreArgs, client: &Client) -> Result<(), Error> {
         && let [slot] = slots.as_slice()
         && slot.backup.is_some()
     {
-        // It prints no time, because `--at` would take an earlier backup if retention has removed this one.
+        // It prints no time, because the managers do not know the exact one that the repository has.
         note(&format!(
-            "WARNING: later backups will have the present data, and their retention may remove the one that you mean. \
-             Find it with `shoal backup ls {}`, and repeat the restore soon with --at and its time.",
+            "WARNING: later backups will have the present data. Find the one that you mean with `shoal backup ls {}`, \
+             and repeat the restore soon with --at and its time.",
             slot.subject
         ));
     }

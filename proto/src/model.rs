@@ -76,7 +76,7 @@ pub use attachment::{AttachmentAllocation, AttachmentSpec, StandaloneAttachment}
 pub use autoscale::{AutoscaleSettings, Scale};
 pub use backup_record::{
     Activity, ActivityOutcome, ActivityView, BackupAction, BackupRecord, BackupView, RecoveryPoint, RejectedBackups,
-    Standby, Switch, SwitchCause, SwitchStage,
+    RetentionHold, Standby, Switch, SwitchCause, SwitchStage,
 };
 pub use canary::{Canary, CanaryDeadlines, CanaryStage, Share};
 pub use certificate::{AcmeOrder, Certificate, CertificateSubject, ChallengeRecord, Issued, SelfTest};

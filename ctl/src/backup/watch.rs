@@ -33,6 +33,9 @@ pub(super) async fn follow(
     let mut errors = Vec::new();
     for (subject, outcome) in watch(client, path, activity, slots, flags.quiet).await? {
         if outcome.failed {
+            if activity == "restore" && !outcome.warning.is_empty() {
+                note(&escape::line(&format!("{subject}: {}", outcome.warning)));
+            }
             errors.push(Error::Activity {
                 message: format!("{subject}: {activity} failed: {}", outcome.message),
             });

@@ -31,7 +31,7 @@ mod switch_error;
 pub(crate) mod view;
 pub mod warnings;
 
-pub use assignments::repository;
+pub use assignments::{node_jobs, repository};
 pub use coverage::{Unprotected, unprotected};
 pub use credentials::recovery_repository;
 pub use view::problems;

@@ -53,6 +53,17 @@ pub struct BackupRecord {
     /// The backups that the last restore of the slot or its group passed over. A recovery passes over them too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejected: Option<RejectedBackups>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_hold: Option<RetentionHold>,
+}
+
+/// The time after a failed restore in which retention removes nothing. New backups have the data that the restore was
+/// to replace, and must not displace the one that the user wants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetentionHold {
+    /// The first failure. Each further one moves only the end.
+    pub since: Timestamp,
+    pub until: Timestamp,
 }
 
 /// The backups after the one that a restore took, up to its commit. They may hold the damage that it has undone.

@@ -4,7 +4,7 @@ use shoal_manager_core::backups::{repository, unprotected, warnings};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, Availability, BackupAction, ControlError, ControlReply, ControlRequest, Mount, MountKind, NodeState,
-    Repository, SecretOrConfigKind, SecretOrConfigSpec, Sensitive, ServiceSpec,
+    Repository, SecretOrConfigKind, SecretOrConfigSpec, Sensitive, ServiceSpec, Timestamp,
 };
 
 use super::backups::{RESTORE, assert_has, backup_record, labelled, perform, seconds, settle};
@@ -166,6 +166,27 @@ fn a_group_keeps_its_one_repository_when_it_grows() {
     ];
     set_swarm_labels(&mut swarm, &[DEFAULT, moved.as_slice()].concat());
     wait_until_protected(&mut swarm);
+}
+
+#[test]
+fn a_member_keeps_the_hold_of_retention_when_the_one_whose_restore_failed_is_removed() {
+    let home = ("shoal.home", "true");
+    let mut swarm = start(&[home, ("shoal.backup.keep", "1")]);
+    wait_until_protected(&mut swarm);
+    swarm.allows_overlap = true;
+    create(&mut swarm, "app", &[home, ("shoal.backup.keep", "2")]).unwrap();
+    swarm.run_for(seconds(5));
+    let too_early = BackupAction::Restore {
+        at: Some(Timestamp(1)),
+        node: None,
+    };
+    assert_has(&perform(&mut swarm, too_early, Activity::Restore), "no such backup");
+    swarm.run_for(seconds(15));
+    let reference = "db".to_owned();
+    swarm.request(ControlRequest::RemoveService { reference }).unwrap();
+    swarm.run_for(seconds(15));
+    let record = swarm.tables().unwrap().backup_record_of("app", 1).unwrap();
+    assert!(record.retention_hold.is_some(), "{record:?}");
 }
 
 #[test]

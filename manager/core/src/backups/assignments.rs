@@ -16,10 +16,15 @@ use super::slot::users_of;
 use crate::store::Tables;
 use crate::volumes::backed_up::{BackedUpSlot, has_path};
 use crate::volumes::identity::required_identity;
-use crate::volumes::lost;
+use crate::volumes::{default_backups, lost};
+
+/// A retention rule that keeps every backup. Without any rules, a node would not protect the last backup before a loss
+/// of data either.
+const KEEP_ALL: &str = "within=100y";
 
 /// Returns the issued jobs in which a node takes part, as performer or as receiver.
-pub(crate) fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Arc<DataJobAssignment>> {
+#[must_use]
+pub fn node_jobs(tables: &Tables, node: NodeId) -> BTreeMap<DataJobId, Arc<DataJobAssignment>> {
     let issued = tables.node_data_jobs(node).filter(|(_, job)| job.issued_at.is_some());
     issued
         .filter_map(|(record, job)| Some((job.id, Arc::new(assignment(tables, record, job)?))))
@@ -129,6 +134,9 @@ fn job_repository(tables: &Tables, record: &BackupRecord, job: &DataJob) -> Opti
     if is_old {
         repository.keep.clear();
     }
+    if record.retention_hold.is_some() && !repository.keep.is_empty() {
+        repository.keep = vec![KEEP_ALL.to_owned()];
+    }
     Some(repository)
 }
 
@@ -182,10 +190,12 @@ pub fn repository(tables: &Tables, record: &BackupRecord) -> Result<Repository, 
     let slot = BackedUpSlot::new(tables, record);
     let secret = credentials::slot_secret(&slot);
     let is_default = slot.has_default_backups();
-    let backup = slot
-        .settings
-        .backup
-        .ok_or_else(|| format!("it has no repository: set the labels {BACKUP_TO} and {BACKUP_SECRET}"))?;
+    let backup = slot.settings.backup.ok_or_else(|| {
+        format!(
+            "it has no repository: set the labels {BACKUP_TO} and {BACKUP_SECRET}{}",
+            enable_hint(tables)
+        )
+    })?;
     let secret = secret.ok_or_else(|| format!("its secret {} was not found: create it", backup.secret))?;
     let mut environment = credentials::environment(&secret.spec, &backup.to)?;
     if is_default && let Some(service) = slot.service {
@@ -204,6 +214,16 @@ pub fn repository(tables: &Tables, record: &BackupRecord) -> Result<Repository, 
         location: backup.to,
         keep,
     })
+}
+
+/// Continues the advice for a service without a repository. Its backups may only have been turned off.
+pub(super) fn enable_hint(tables: &Tables) -> &'static str {
+    if default_backups::is_enabled(tables) {
+        ""
+    } else {
+        "; to use the backups from before a shoal backup disable, run shoal backup enable with their location and \
+         recovery file"
+    }
 }
 
 /// Returns the name under which this swarm makes backups. A restored swarm has the original's ID, so it adds the time

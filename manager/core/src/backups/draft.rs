@@ -12,13 +12,14 @@ use shoal_backoff::Backoff;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, ActivityOutcome, BackupRecord, BackupRecordId, DataJob, DataJobSuccess, DataWork, MovePhase, NodeId,
-    RecoveryPoint, StagedCopy, Standby, SwitchCause, Timestamp, Tree,
+    RecoveryPoint, RetentionHold, StagedCopy, Standby, SwitchCause, Timestamp, Tree,
 };
 
 use super::risk::{RETENTION_WARNING, retention_refusal};
 use super::slot::lost_at;
 
-use crate::names::truncate_middle;
+use crate::limits::RETENTION_HOLD;
+use crate::names::{truncate_middle, utc};
 use crate::plan::Step;
 use crate::random::Random;
 use crate::store::{PendingState, Tables};
@@ -257,6 +258,9 @@ impl<'a> Draft<'a> {
         {
             outcome.details.warn(&warning);
         }
+        if activity == Activity::Restore {
+            self.hold_retention(&mut outcome.details);
+        }
         self.record.outcomes.insert(activity, outcome);
         let is_current_switch = self
             .record
@@ -270,6 +274,17 @@ impl<'a> Draft<'a> {
                 self.discard(switch.to);
             }
         }
+    }
+
+    /// Begins or extends the hold of retention, and says so in the details of the failed restore.
+    fn hold_retention(&mut self, details: &mut DataJobSuccess) {
+        if !can_store(self.tables, FormatVersion::V17) {
+            return;
+        }
+        let since = self.record.retention_hold.map_or(self.now, |hold| hold.since);
+        let until = self.now + RETENTION_HOLD;
+        self.record.retention_hold = Some(RetentionHold { since, until });
+        details.warn(&format!("retention removes no backups until {}", utc(until)));
     }
 
     /// Returns whether an activity is neither running nor waiting out its `backoff` after a failure.

@@ -16,7 +16,7 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::{BACKUP_ENABLED, BACKUP_TO, STANDBY};
 
-use super::assignments::repository;
+use super::assignments::{enable_hint, repository};
 use super::draft::Draft;
 use super::{drill, schedule, sharers, standby, switch, view};
 use crate::labels::backups::is_requested;
@@ -145,8 +145,9 @@ fn no_copies(tables: &Tables, name: &str) -> ControlError {
              to use any earlier ones"
         ));
     }
+    let hint = enable_hint(tables);
     not_found(format!(
-        "service {name} has no backups and no standby copy: set the label {BACKUP_TO} or {STANDBY}"
+        "service {name} has no backups and no standby copy: set the label {BACKUP_TO} or {STANDBY}{hint}"
     ))
 }
 

@@ -609,6 +609,7 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
     draft.record.switch = None;
     let warning = advice::join([
         made_by_old_swarm(draft, switch),
+        made_after_failed_restore(draft, switch),
         draft.publication_warning.take(),
         target_takes_no_tasks(draft, switch),
         left_on_source(draft, switch),
@@ -629,6 +630,19 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
         // A recovery learns from the state that it must pass over the later backups.
         first_backup::queue_state_backup(draft);
     }
+}
+
+/// Warns if a repeated restore has taken a backup that was made after the first attempt.
+fn made_after_failed_restore(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
+    let hold = draft.record.retention_hold?;
+    let is_later = switch.cause == SwitchCause::Restore && switch.point.at > hold.since;
+    is_later.then(|| {
+        format!(
+            "this backup is later than the restore that failed at {}, so it may have the data that you meant to \
+             replace: see shoal backup ls, and choose an earlier one with --at",
+            utc(hold.since)
+        )
+    })
 }
 
 /// Warns if the backup is newer than this swarm, which is not known to have made one. A restore prefers the swarm's

@@ -44,6 +44,10 @@ pub(crate) const FIRST_BACKUP_DELAY: Duration = Duration::from_mins(1);
 /// The first delay before failed work is repeated. It doubles, because each attempt may freeze the service.
 pub(crate) const DATA_JOB_RETRY: Duration = Duration::from_secs(2);
 
+/// How long retention removes nothing after a restore has failed. That is enough to repair the storage after a weekend,
+/// and a forgotten restore does not fill it.
+pub(crate) const RETENTION_HOLD: Duration = Duration::from_hours(3 * 24);
+
 /// The delays before a scheduled backup is repeated.
 pub(crate) const BACKUP_BACKOFF: Backoff = Backoff {
     first: DATA_JOB_RETRY,

@@ -368,7 +368,8 @@ fn for_backup_record(object: &BackupRecord) -> FormatVersion {
     let has_images = object.backup.as_ref().is_some_and(|point| !point.images.is_empty());
     let mut outcomes = object.outcomes.values();
     let has_shrunk = outcomes.any(|outcome| outcome.details.shrunk_since.is_some());
-    if has_images || has_shrunk || object.idle_since.is_some() || object.rejected.is_some() {
+    let remembers_restore = object.rejected.is_some() || object.retention_hold.is_some();
+    if has_images || has_shrunk || object.idle_since.is_some() || remembers_restore {
         return V17;
     }
     let standby = object.standby.iter().map(|standby| &standby.point);

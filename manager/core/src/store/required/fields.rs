@@ -135,8 +135,9 @@ checked_fields! {
     AcmeOrder { url, key }
     BackupRecord {
         id, meta, service, slot, home, standby, lost_at, next_standby, repository, backup, scheduled_until, switch, jobs, outcomes,
-        proof, idle_since, rejected
+        proof, idle_since, rejected, retention_hold
     }
+    RetentionHold { since, until }
     RejectedBackups { after, until }
     User { id, meta, name, rights, serial, expires, oidc }
     ProblemRecord { id, meta, problem, end, announced }

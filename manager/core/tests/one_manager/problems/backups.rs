@@ -1,5 +1,7 @@
 //! How severe the problems of the swarm's default backups are, and how many messages they give.
 
+use std::time::Duration;
+
 use shoal_manager_core::Input;
 use shoal_manager_core::backups::warnings;
 use shoal_proto::model::{
@@ -166,6 +168,27 @@ fn a_restore_is_not_advised_again_after_it_has_failed_or_after_the_repair() {
     let crash_loop = recovering.iter().find(|view| view.problem.rule == Rule::CrashLoop);
     let fix = &crash_loop.unwrap().problem.fix;
     assert!(fix.contains("No restore or other repair is needed"), "{recovering:#?}");
+}
+
+#[test]
+fn the_hold_of_retention_outlasts_the_service_and_ends_after_three_days() {
+    let mut swarm = with_default_backups();
+    for request in [BackupAction::Restore { at: None, node: None }, BackupAction::Cancel] {
+        let reference = "shop_db".to_owned();
+        let request = ControlRequest::RequestBackupAction { reference, request };
+        swarm.host.request(request).unwrap();
+    }
+    let reference = "shop_db".to_owned();
+    swarm.send(ControlRequest::RemoveService { reference });
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    let is_held = |swarm: &Swarm| {
+        let record = swarm.host.plane.tables().backup_record_of("shop_db", 1);
+        record.is_some_and(|record| record.retention_hold.is_some())
+    };
+    assert!(is_held(&swarm));
+    swarm.host.advance(Duration::from_hours(3 * 24));
+    swarm.wait(30);
+    assert!(!is_held(&swarm));
 }
 
 #[test]
