@@ -23,6 +23,7 @@ pub mod problem;
 pub mod project_files;
 pub mod reason;
 pub mod reference;
+pub mod restic_errors;
 pub mod size;
 pub mod template_name;
 pub mod text;
