@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Args;
-use shoal_api::types::{BackupSource, StringMap};
+use shoal_api::types::{BackupSource, StateBackup, StringMap};
 use shoal_client::Client;
 use shoal_client::recovery_file::RecoveryFile;
 use shoal_client::swarm::fetch_swarm;
@@ -20,6 +20,7 @@ use shoal_syntax::label::{
     BACKUP_KEEP, BACKUP_SCHEDULE, BACKUP_SECRET, BACKUP_SERVICES_TO, BACKUP_TIMEZONE, BACKUP_TO, DRILL_SCHEDULE,
     VERIFY_SCHEDULE,
 };
+use shoal_syntax::restic_errors::says_repository_is_missing;
 
 use super::create_all::back_up;
 use super::{SWARM_PATH, coverage, fetch_status, keys};
@@ -98,7 +99,7 @@ fn below(location: &str, directory: &str) -> String {
     }
 }
 
-pub(super) async fn enable(args: EnableArgs, client: &Client) -> Result<(), Error> {
+pub(super) async fn enable(mut args: EnableArgs, client: &Client) -> Result<(), Error> {
     if args.location.trim().trim_end_matches('/').is_empty() {
         return Err(Error::usage(
             format!("invalid location {:?}", args.location),
@@ -117,8 +118,23 @@ pub(super) async fn enable(args: EnableArgs, client: &Client) -> Result<(), Erro
         repository,
         swarm: cluster.id,
     };
+    let mut remembered = None;
+    if !cluster.spec.labels.contains_key(BACKUP_SERVICES_TO) {
+        remembered = keys::remembered_retention(client).await?;
+    }
+    let mut may_have_backups = false;
     if cluster.spec.labels.get(BACKUP_TO) != Some(&file.repository) || earlier.is_none() {
-        check_location_free(client, &file).await?;
+        may_have_backups = check_location(client, &file).await?;
+    }
+    // A guessed retention could remove a location's backups at once. A new password opens none of them.
+    let lacks_retention = earlier
+        .as_ref()
+        .is_some_and(|earlier| remembered.is_none() || earlier.repository != file.repository);
+    let keeps_all = may_have_backups && lacks_retention && args.keep.is_none();
+    if keeps_all {
+        args.keep = Some(String::new());
+    } else if args.keep.is_none() {
+        args.keep.clone_from(&remembered);
     }
     if earlier.is_none() {
         keys::create_file(path, &file).map_err(Error::file("write", path))?;
@@ -140,6 +156,9 @@ pub(super) async fn enable(args: EnableArgs, client: &Client) -> Result<(), Erro
                     .err(),
             );
             errors.extend(outdated.store_secret(client).await.err());
+        }
+        if let Some(keep) = &remembered {
+            errors.extend(keys::remember_retention(client, keep).await.err());
         }
         note(&format!(
             "Keep {}, and run the command again with it after you have fixed the error.",
@@ -180,6 +199,12 @@ pub(super) async fn enable(args: EnableArgs, client: &Client) -> Result<(), Erro
             args.location
         ));
     }
+    if keeps_all {
+        note(
+            "WARNING: the location may have earlier backups, whose retention is not known, so all backups are kept. To \
+             remove old ones, run the command again with --keep.",
+        );
+    }
     let schedule = labels.get(BACKUP_SCHEDULE).map_or("none", String::as_str);
     let keep = labels.get(BACKUP_KEEP).map_or("all", String::as_str);
     print_line(&escape::line(&format!(
@@ -192,15 +217,17 @@ pub(super) async fn enable(args: EnableArgs, client: &Client) -> Result<(), Erro
     print_line("The services' backups follow in the background: see `shoal backup status`.")
 }
 
-/// Fails if the location has a repository with another password. The test backup would fail too, but by then the
+/// Returns whether the location has backups, or may have some because it cannot be read.
+///
+/// Fails if it has a repository with another password. The test backup would fail too, but by then the
 /// services would have created their repositories among those of the other swarm. It reports all other errors.
-async fn check_location_free(client: &Client, file: &RecoveryFile) -> Result<(), Error> {
+async fn check_location(client: &Client, file: &RecoveryFile) -> Result<bool, Error> {
     let source = BackupSource {
         recovery_file: file.text(),
         ..BackupSource::default()
     };
     let call = client.post(format!("{SWARM_PATH}/restore/backups"), "open the repository");
-    match call.json(&source).done().await {
+    match call.json(&source).fetch::<Vec<StateBackup>>().await {
         // These are restic's words. It has no exit code for the case before version 0.17.1.
         Err(Error::Api { message, .. }) if message.contains("wrong password") => Err(Error::usage(
             format!(
@@ -209,7 +236,9 @@ async fn check_location_free(client: &Client, file: &RecoveryFile) -> Result<(),
             ),
             "give each swarm its own location; to recover from those backups, use `shoal swarm create --restore`",
         )),
-        Ok(()) | Err(_) => Ok(()),
+        Err(Error::Api { message, .. }) => Ok(!says_repository_is_missing(&message)),
+        Err(_) => Ok(true),
+        Ok(backups) => Ok(!backups.is_empty()),
     }
 }
 
@@ -255,6 +284,7 @@ pub(super) async fn disable(client: &Client) -> Result<(), Error> {
     if !labels.contains_key(BACKUP_SERVICES_TO) {
         return print_line("Nothing has changed, because `shoal backup enable` is not in effect.");
     }
+    keys::remember_retention(client, labels.get(BACKUP_KEEP).map_or("", String::as_str)).await?;
     keep_only_drills(&mut labels);
     set_labels(client, &labels).await?;
     print_line(

@@ -13,6 +13,9 @@ use shoal_console::streams::note;
 use shoal_fs::{Durability, sync_parent, write_atomic};
 use shoal_syntax::backup_keys::{MASTER_SECRET, PASSWORD, storage_variables};
 
+/// The label of the master secret with the retention from before `backup disable`.
+const RETENTION_LABEL: &str = "backup-keep";
+
 const FILE_MODE: u32 = 0o600;
 
 /// Reads this swarm's recovery file. Returns `None` if there is none, and new keys may be made.
@@ -107,4 +110,28 @@ pub(super) fn replace_file(path: &Path, content: &RecoveryFile) -> io::Result<()
         FILE_MODE,
         Durability::Synced,
     )
+}
+
+/// Notes the swarm's retention on the master secret, because the swarm's labels cannot hold it while backups are off.
+/// Storing the keys again removes the note.
+pub(super) async fn remember_retention(client: &Client, keep: &str) -> Result<(), Error> {
+    let Some(mut secret) = fetch_master_secret(client).await? else {
+        return Ok(());
+    };
+    secret.spec.labels.insert(RETENTION_LABEL.to_owned(), keep.to_owned());
+    // An update without data changes only the labels.
+    client
+        .post(
+            format!("/secrets/{}/update", secret.id),
+            "note the retention of the backups",
+        )
+        .query("version", secret.version.index.to_string())
+        .json(&secret.spec)
+        .done()
+        .await
+}
+
+pub(super) async fn remembered_retention(client: &Client) -> Result<Option<String>, Error> {
+    let secret = fetch_master_secret(client).await?;
+    Ok(secret.and_then(|mut secret| secret.spec.labels.remove(RETENTION_LABEL)))
 }

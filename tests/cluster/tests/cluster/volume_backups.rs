@@ -409,6 +409,16 @@ fn one_command_protects_the_state_and_a_service_without_labels() {
     assert!(!created.err.contains("volume data"), "{}", created.err);
     assert_has(manager.shoal_line("backup disable").ok(), "Backups are off");
     assert!(!created.err.contains("Not checked"), "{}", created.err);
+    // A location that already has backups gets only its own earlier retention, or none.
+    assert_has(enable(&format!("{base}-typo"), &file).ok(), "keep: 2d");
+    assert_has(enable(&base, &file).ok(), "keep: all");
+    manager.shoal_line("swarm update --backup-keep monthly=36").ok();
+    manager.shoal_line("backup disable").ok();
+    assert_has(&enable("relative", &file).expect_failure(), "use an absolute path");
+    assert_has(enable(&base, &file).ok(), "keep: monthly=36");
+    manager.shoal_line("backup disable").ok();
+    assert_has(enable(&format!("{base}-typo"), &file).ok(), "keep: all");
+    manager.shoal_line("backup disable").ok();
     // With new keys, this swarm is like another one.
     swarm.cli_ok("secret rm shoal.recovery-keys");
     assert_has(
