@@ -47,6 +47,19 @@ const EXPIRED_CERTIFICATE: &str = "certificate has expired or is not yet valid";
 
 const RENEW_CERTIFICATE: &str = "Renew the storage's certificate, or correct the node's clock if that is wrong.";
 
+/// The words with which a node reports that the program itself does not work. Go's runtime catches some signals, and
+/// prints them in brackets.
+const RESTIC_CRASHES: [&str; 5] = [
+    "(SIGSEGV)",
+    "(SIGBUS)",
+    "(SIGILL)",
+    "[signal SIG",
+    "failed to run restic",
+];
+
+const REINSTALL_RESTIC: &str = "The program on that node may be damaged. If `restic version` fails there too, install \
+    it again, as with `apt install --reinstall restic`.";
+
 /// The words with which restic reports that a password opens none of a repository's keys.
 const WRONG_PASSWORD: &str = "wrong password";
 
@@ -462,6 +475,8 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
         (TRUST_CA.to_owned(), "Then")
     } else if cause.contains(EXPIRED_CERTIFICATE) {
         (RENEW_CERTIFICATE.to_owned(), "Then")
+    } else if RESTIC_CRASHES.iter().any(|words| cause.contains(words)) {
+        (REINSTALL_RESTIC.to_owned(), "Then")
     } else if cause.contains(WRONG_PASSWORD) {
         (MATCH_PASSWORD.to_owned(), "Then")
     } else if failure == Some(BackupFailure::OtherData) && !record.service.is_empty() {

@@ -587,6 +587,18 @@ fn each_locked_repository_gets_the_command_that_unlocks_it() {
 }
 
 #[test]
+fn a_crash_of_restic_is_not_blamed_on_the_storage() {
+    for error in [
+        "restic failed (signal: 11 (SIGSEGV))",
+        "restic failed (exit status: 2): fatal error: fault [signal SIGSEGV: segmentation violation code=0x2]",
+    ] {
+        let swarm = fail_two_stacks(error);
+        let fix = &swarm.announced()[0].problem.fix;
+        assert_eq!(fix.split('`').nth(1), Some("restic version"), "{fix}");
+    }
+}
+
+#[test]
 fn an_expired_certificate_of_the_storage_is_to_be_renewed() {
     let swarm = fail_two_stacks("restic failed (exit status: 1): x509: certificate has expired or is not yet valid");
     let fix = &swarm.announced()[0].problem.fix;
