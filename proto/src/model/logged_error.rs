@@ -65,6 +65,8 @@ pub enum LoggedError {
     ReadOnlyDatabase,
     CacheFull,
     WrongKeyType,
+    /// A Lua script or a function keeps Redis from answering.
+    BusyScript,
     DamagedData,
     IncompatibleData,
     DataInUse,

@@ -81,7 +81,11 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
     (LoggedError::EmptyLockFile, &["lock file \"postmaster.pid\" is empty"]),
     (
         LoggedError::Privilege,
-        &["permission denied for ", "command denied to user"],
+        &[
+            "permission denied for ",
+            "command denied to user",
+            "violates row-level security policy",
+        ],
     ),
     (
         LoggedError::MissingDatabase,
@@ -283,6 +287,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (LoggedError::WrongKeyType, &["wrongtype operation against a key"]),
+    (LoggedError::BusyScript, &["is busy running a script"]),
     (
         LoggedError::Unreachable,
         &[
@@ -402,6 +407,14 @@ mod tests {
             (
                 "ERROR:  permission denied for table orders",
                 Some(LoggedError::Privilege),
+            ),
+            (
+                r#"InsufficientPrivilege: new row violates row-level security policy for table "orders""#,
+                Some(LoggedError::Privilege),
+            ),
+            (
+                "ResponseError: BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
+                Some(LoggedError::BusyScript),
             ),
             (
                 r#"open() "/srv/index.html" failed (13: Permission denied)"#,

@@ -14,8 +14,9 @@ const OPEN_FILES_MIN: i64 = 4096;
 
 // The remedies that are the same for every service
 const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, and deploy it";
-const FOR_FILE_PERMISSION: &str =
-    "correct the owner or the mode of the file that the log names, with chown or chmod on its node";
+const FOR_FILE_PERMISSION: &str = "correct the owner or the mode of the file that the log names, with chown or \
+    chmod on its node; if a whole volume has lost its owner, run chown -R with the program's user ID on the \
+    Mountpoint that shoal volume inspect shows there";
 const FOR_KEY_FILE_MODE: &str = "if the file is a secret, give it mode: 0400 and the uid of the program's user in the \
     service's secrets, and deploy it; otherwise run chmod 600 on the file";
 const FOR_ADDRESS_IN_USE: &str =
@@ -52,12 +53,14 @@ const FOR_MISSING_DATABASE: &str =
     "correct the database's name in the settings, or create it; if it was dropped, restore a backup";
 const FOR_SCHEMA: &str = "run the migration that this version needs, or deploy the version that matches the database; \
     if the table exists, check the user's search_path; if it was dropped, restore a backup";
-const FOR_PRIVILEGE: &str = "grant the privilege that the log names, as the database's administrator";
+const FOR_PRIVILEGE: &str = "grant the privilege or add the policy that the log names, as the database's administrator";
 const FOR_DUPLICATE_KEY: &str =
     "if rows were imported with their IDs, move the table's sequence past them, as with setval";
 const FOR_LOCK: &str = "end the session, job or program that holds the lock";
 const FOR_READ_ONLY_DATABASE: &str = "point it at the primary server, or turn off that server's read-only setting, \
-    such as default_transaction_read_only";
+    which is default_transaction_read_only in PostgreSQL; a Redis that should be no replica needs REPLICAOF NO ONE";
+const FOR_BUSY_SCRIPT: &str = "end the script with SCRIPT KILL in redis-cli, and correct it; if it has already \
+    written, only a restart of Redis ends it, which loses the data that Redis has not saved";
 const FOR_WRONG_KEY_TYPE: &str =
     "find the key that the failing command uses, and set it aside with RENAME in redis-cli";
 const FOR_CACHE_FULL: &str = "raise maxmemory, or if Redis holds only a cache, set maxmemory-policy to allkeys-lru";
@@ -99,6 +102,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::ConnectionRefused => "that a server refuses the connection",
         LoggedError::Unreachable => "that a server's address cannot be reached",
         LoggedError::WrongKeyType => "that a key in Redis holds another type of value than it expects",
+        LoggedError::BusyScript => "that a script keeps Redis busy",
         LoggedError::Certificate => "that a server's certificate has expired or is not trusted",
         LoggedError::AccessRule => "that the database's access rules refuse the login",
         LoggedError::Login => "that the database rejects the user name or the password",
@@ -152,6 +156,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::MissingSecret => for_missing_secret(spec),
         LoggedError::Unreachable => for_unreachable_server(spec, &restart),
         LoggedError::WrongKeyType => FOR_WRONG_KEY_TYPE.to_owned(),
+        LoggedError::BusyScript => FOR_BUSY_SCRIPT.to_owned(),
         LoggedError::PidFile => for_pid_file(spec, slot),
         LoggedError::ConnectionLimit => format!(
             "restart the client that holds the connections, as with {restart}; then give the clients smaller pools, \
