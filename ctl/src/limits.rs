@@ -67,6 +67,15 @@ pub(crate) const CONCURRENT_LOOKUPS_MAX: usize = 16;
 /// in an image from its content.
 pub(crate) const PROJECT_FILE_HEAD_BYTES: u64 = 4 << 20;
 
+/// After a release, this many failed requests to a service give a warning. A single one may be a stray.
+pub(crate) const FAILED_REQUESTS_MIN: usize = 3;
+
+/// How many failed requests each node returns for that warning.
+pub(crate) const FAILED_REQUESTS_READ: usize = 100;
+
+/// How long a successful release waits for them.
+pub(crate) const FAILED_REQUESTS_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// How often `route logs --follow` asks for new requests.
 pub(crate) const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -14,6 +14,7 @@ pub(crate) mod document;
 mod down;
 mod edits;
 mod facts;
+mod failed_requests;
 mod files;
 mod history;
 mod images;

@@ -19,6 +19,7 @@ use shoal_console::streams::{note, print_line};
 use shoal_plan::Recreate;
 use tokio::time::timeout;
 
+use super::failed_requests;
 use super::wait::Pauses;
 use crate::flags::WaitFlags;
 use crate::flags::duration::{Nanoseconds, PositiveNanoseconds};
@@ -206,7 +207,11 @@ impl ReleaseFlags {
             awaits_only_start: self.until_ready && !self.asks_for_revert(),
             ..StatusLines::default()
         };
+        let mut ready_at = None;
         while revision.state.is_active() && !self.is_ready_enough(&revision) {
+            if revision.state == RevisionState::Monitoring {
+                ready_at = revision.state_since;
+            }
             follow.pause_for(pauses.current()).await?;
             revision = follow.fetch(|| refresh(client, &revision)).await?;
             let state = if self.is_ready_enough(&revision) {
@@ -219,6 +224,11 @@ impl ReleaseFlags {
             for line in lines.for_revision(&revision, state, &follow.screen) {
                 follow.screen.show(&line)?;
             }
+        }
+        if revision.state == RevisionState::Succeeded
+            && let Some(ready_at) = ready_at
+        {
+            failed_requests::warn(client, &revision, ready_at).await;
         }
         Ok(revision)
     }
