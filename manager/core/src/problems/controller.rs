@@ -293,7 +293,7 @@ impl Controller {
     }
 
     pub(crate) fn take_due_domains(&mut self, tables: &Tables, now: Timestamp) -> Vec<String> {
-        self.domains.take_due(tables, now)
+        self.domains.take_due(tables, &self.observed.floating, now)
     }
 
     pub(crate) fn on_domain(&mut self, tables: &Tables, name: &str, addresses: BTreeSet<IpAddr>, now: Timestamp) {

@@ -1,5 +1,6 @@
 //! Notices when DNS stops sending the visitors of a probed domain to the swarm. A probe cannot, because it goes
-//! straight to a proxy. The record may have changed, or its node may have stopped serving routes.
+//! straight to a proxy. The record may have changed, its node may have stopped serving routes, or its floating
+//! address may have been removed.
 //!
 //! Only a change counts: an address outside the swarm may be a load balancer's, or a node's public one. A change may
 //! also be intended, so it gives an event and no open problem. The answers are kept in the leader's memory.
@@ -40,6 +41,8 @@ struct Domain {
     announced_seen_at: Timestamp,
     /// The nodes to which the last answer led, and which served routes then.
     proxies: Vec<Proxy>,
+    /// The addresses of the last answer that were floating addresses then.
+    floating: BTreeSet<IpAddr>,
 }
 
 #[derive(Debug)]
@@ -77,7 +80,7 @@ impl Proxy {
 
 impl Domains {
     /// Returns the domains to look up now, beginning with those that have been due for longest.
-    pub(super) fn take_due(&mut self, tables: &Tables, now: Timestamp) -> Vec<String> {
+    pub(super) fn take_due(&mut self, tables: &Tables, floating: &FloatingStatus, now: Timestamp) -> Vec<String> {
         if now < self.next_lookups {
             return Vec::new();
         }
@@ -90,8 +93,10 @@ impl Domains {
         }
         let mut due: Vec<(&String, &mut Domain)> = self.known.iter_mut().collect();
         let settings = routes::settings(tables);
+        let floating = floating_addresses(floating);
         for (_, domain) in &mut due {
-            if !domain.proxies.iter().all(|proxy| proxy.still_serves(tables, &settings)) {
+            let has_its_proxies = domain.proxies.iter().all(|proxy| proxy.still_serves(tables, &settings));
+            if !has_its_proxies || !domain.floating.is_subset(&floating) {
                 domain.next_lookup = domain.next_lookup.min(now);
             }
         }
@@ -134,9 +139,11 @@ impl Domains {
         }
         domain.is_in_doubt = false;
         let earlier_proxies = std::mem::replace(&mut domain.proxies, Proxy::at(tables, &addresses));
+        let earlier_floating = std::mem::replace(&mut domain.floating, &addresses & &floating_addresses(floating));
         let earlier = std::mem::replace(&mut domain.addresses, addresses);
         if !is_lost {
-            return describe_lost_proxies(tables, name, domain, earlier_proxies, now);
+            return describe_lost_floating(tables, name, domain, earlier_floating, now)
+                .or_else(|| describe_lost_proxies(tables, name, domain, earlier_proxies, now));
         }
         domain.announced.clone_from(&domain.addresses);
         domain.announced_seen_at = now;
@@ -151,9 +158,13 @@ fn is_watched(tables: &Tables, host: &str) -> bool {
     has_probe && !host.starts_with('*') && host.parse::<IpAddr>().is_err()
 }
 
+fn floating_addresses(floating: &FloatingStatus) -> BTreeSet<IpAddr> {
+    floating.addresses.iter().map(|view| view.address).collect()
+}
+
 fn has_own_address(tables: &Tables, floating: &FloatingStatus, addresses: &BTreeSet<IpAddr>) -> bool {
     let of_nodes = tables.nodes().filter_map(|node| node.data_path_address.parse().ok());
-    let mut own = of_nodes.chain(floating.addresses.iter().map(|view| view.address));
+    let mut own = of_nodes.chain(floating_addresses(floating));
     own.any(|address| addresses.contains(&address))
 }
 
@@ -190,6 +201,38 @@ fn describe(
          nobody has changed it, check at the registrar whether the domain has expired."
     );
     Some(problem(rule, subject, now, &title, &cause, &fix))
+}
+
+/// Describes the floating addresses that were removed since the last answer, although the domain still has them.
+fn describe_lost_floating(
+    tables: &Tables,
+    name: &str,
+    domain: &Domain,
+    mut lost: BTreeSet<IpAddr>,
+    now: Timestamp,
+) -> Option<Problem> {
+    lost.retain(|address| domain.addresses.contains(address) && !domain.floating.contains(address));
+    if lost.is_empty() {
+        return None;
+    }
+    let addresses = name_list(lost.iter().map(IpAddr::to_string).collect());
+    let flags: Vec<String> = lost
+        .iter()
+        .map(|address| format!("--floating-address-add {address}"))
+        .collect();
+    let title = format!("The domain {name} leads to a floating address that was removed");
+    let cause = format!("DNS still gives {addresses}, which no node holds any more.");
+    let fix = format!(
+        "Unless another machine has taken it over, run `shoal swarm update {}`. Or point the record at a node that \
+         serves routes.",
+        flags.join(" ")
+    );
+    let subject = host_subject(tables, name)?;
+    let mut event = problem(Rule::DomainAddressChanged, subject, now, &title, &cause, &fix);
+    if domain.proxies.is_empty() && domain.floating.is_empty() {
+        event.severity = Severity::Critical;
+    }
+    Some(event)
 }
 
 /// Describes the nodes that have stopped serving routes since the last answer, although the domain still leads to them.

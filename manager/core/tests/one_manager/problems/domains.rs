@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{ControlRequest, Rule, Severity};
-use shoal_syntax::label::PROXY_NODES;
+use shoal_syntax::label::{FLOATING_ADDRESSES, PROXY_NODES};
 
 use super::causes::labelled;
 use super::{Swarm, service, with_routes};
@@ -92,6 +92,35 @@ fn a_domain_that_leads_to_a_node_which_stops_serving_routes_is_announced_once() 
         for record in records {
             assert_eq!(record.problem.severity, Severity::Critical);
             assert!(record.problem.cause.contains("node.role==manager"), "{record:?}");
+        }
+    }
+}
+
+#[test]
+fn a_domain_that_leads_to_a_removed_floating_address_is_announced_once() {
+    const FLOATING: &[[u8; 4]] = &[[10, 0, 0, 200]];
+    for (later_answer, expected) in [(FLOATING, 1), (NODE, 0)] {
+        let mut swarm = Swarm::new();
+        swarm.set_label(FLOATING_ADDRESSES, "10.0.0.200,10.0.0.201").unwrap();
+        let site = with_routes(&["http://shop.test"], service("web", 1));
+        swarm.create(labelled("route.probe", "/", site));
+        answer_next_lookup(&mut swarm, FLOATING);
+        swarm.set_label(FLOATING_ADDRESSES, "10.0.0.201").unwrap();
+        swarm.wait(40);
+        assert_eq!(swarm.host.domain_lookups, ["shop.test"], "it is looked up early");
+        for _ in 0..3 {
+            answer_next_lookup(&mut swarm, later_answer);
+        }
+        swarm.wait(5);
+        let mut records = swarm.records(true);
+        records.retain(|record| record.problem.rule == Rule::DomainAddressChanged);
+        assert_eq!(records.len(), expected, "{records:#?}");
+        for record in records {
+            assert_eq!(record.problem.severity, Severity::Critical);
+            assert!(
+                record.problem.fix.contains("--floating-address-add 10.0.0.200`"),
+                "{record:?}"
+            );
         }
     }
 }
