@@ -217,7 +217,9 @@ impl FaultReport {
         }
         if let Some(hosts) = names(self.faults.tcp_black_hole.iter().filter_map(ready_node)) {
             parts.push(format!(
-                "TCP on overlay networks to {hosts} stalls while UDP works: disable TX checksum and segmentation offload (ethtool -K DEVICE tx off), and check for a firewall between the hosts"
+                "TCP on overlay networks to {hosts} stalls while UDP works: run shoal doctor to see if the link is saturated \
+                 or loses packets; if not, disable TX checksum and segmentation offload (ethtool -K DEVICE tx off), \
+                 and check for a firewall between the hosts"
             ));
         }
         if !self.faults.ports_in_use.is_empty() {
