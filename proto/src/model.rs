@@ -112,7 +112,9 @@ pub use floating::{
 };
 pub use generic_resource::{GenericAmount, GenericResources};
 pub use given_parts::GivenParts;
-pub use health_report::{DiskFault, FailingRoute, FillingDisk, HealthReport, MemoryKills, ShippingFailure, Workload};
+pub use health_report::{
+    ConnectFault, DiskFault, FailingRoute, FillingDisk, HealthReport, MemoryKills, ShippingFailure, Workload,
+};
 pub use home::{Home, HomeView};
 pub use id::{
     AlertChannelId, AttachmentId, BackupRecordId, CertificateId, ClusterId, ContainerKey, DataJobId, FloatingAddressId,

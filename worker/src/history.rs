@@ -449,7 +449,7 @@ fn route_reading(service: ServiceId, traffic: Traffic) -> RouteReading {
         service,
         service_name: traffic.service,
         url: traffic.name,
-        is_refused: traffic.is_refused,
+        connect_fault: traffic.connect_fault,
         rate_limited: traffic.rate_limited,
         lost_pages: traffic.lost_pages,
         totals,

@@ -44,6 +44,7 @@ mod slots;
 mod spec_changes;
 mod swarm;
 mod task_fixes;
+mod task_tls;
 mod tracker;
 mod undo;
 mod views;

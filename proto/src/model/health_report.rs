@@ -123,7 +123,21 @@ pub struct FailingRoute {
     /// Most requests have failed for a minute and still do, so this is no single burst. An older node never sets it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_down: bool,
-    /// The proxy's latest attempt to connect to a task was refused. An older node never sets it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_refused: bool,
+    /// Why the proxy's latest attempt to connect to a task has failed. An older node never sets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connect_fault: Option<ConnectFault>,
+}
+
+/// Why a proxy could not open a connection to a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ConnectFault {
+    Refused,
+    ExpiredCertificate,
+    /// The task's certificate is for another name, from another CA, or not valid yet.
+    UntrustedCertificate,
+    /// The TLS handshake has failed in another way, as when the task speaks plain HTTP.
+    Handshake,
+    /// A fault that only a later release knows.
+    #[serde(other)]
+    Unknown,
 }

@@ -7,7 +7,7 @@
 mod disks;
 mod ratios;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use shoal_proto::model::{FailingRoute, HealthReport, MemoryKills, Timestamp, Workload};
 
@@ -127,27 +127,27 @@ impl Health {
 
     fn observe_routes(&mut self, routes: &[RouteSample<'_>]) {
         let mut errors = Vec::new();
-        let mut refused = BTreeSet::new();
+        let mut connect_faults = BTreeMap::new();
         for RouteSample { route, sample, .. } in routes {
             let key = RouteKey {
                 service: route.service_name.clone(),
                 url: route.url.clone(),
             };
-            if route.is_refused {
-                refused.insert(key.clone());
+            if let Some(fault) = route.connect_fault {
+                connect_faults.insert(key.clone(), fault);
             }
             errors.push((key, Ratio::new(sample.errors, sample.requests())));
         }
         self.report.failing_routes.clear();
         for (key, error_percent) in self.route_errors.observe(errors) {
             let is_down = self.route_errors.has_outage(&key);
-            let is_refused = refused.contains(&key);
+            let connect_fault = connect_faults.get(&key).copied();
             self.report.failing_routes.push(FailingRoute {
                 service: key.service,
                 url: key.url,
                 error_percent,
                 is_down,
-                is_refused,
+                connect_fault,
             });
         }
     }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use shoal_fs::disk::space::Disk;
-use shoal_proto::model::{ServiceId, Timestamp, Workload};
+use shoal_proto::model::{ConnectFault, ServiceId, Timestamp, Workload};
 
 use crate::Sample;
 
@@ -52,8 +52,8 @@ pub struct RouteReading {
     pub service: ServiceId,
     pub service_name: String,
     pub url: String,
-    /// Whether the latest attempt to connect to a task was refused.
-    pub is_refused: bool,
+    /// Why the latest attempt to connect to a task has failed.
+    pub connect_fault: Option<ConnectFault>,
     /// The running total of the responses with status 429. The history does not store it.
     pub rate_limited: u64,
     /// The same for the responses with status 404 for pages that have worked before.

@@ -30,9 +30,10 @@ use crate::canary::{Observation, requested_side};
 use crate::gauge::Measured;
 use crate::headers;
 use crate::limits::{ATTEMPTS_MAX, CONNECT_TIME, FRESH_TIME, WAKE_TIME};
+use crate::lock;
 use crate::stats::{Counters, Record};
 use crate::table::Rule;
-use crate::upstream::{Backend, Lease, Upstream};
+use crate::upstream::{Backend, Lease, Upstream, connect_fault};
 
 /// What must live until the body of a response has been sent.
 #[derive(Debug, Default)]
@@ -299,8 +300,7 @@ impl<'a> Forward<'a> {
                     && failed_tasks.len() + 1 >= upstream.backends.load().len().min(ATTEMPTS_MAX);
                 let limit = if is_last_chance { 5 * CONNECT_TIME } else { CONNECT_TIME };
                 let outcome = Box::pin(lease.connect(upstream.trust.as_deref(), is_http2, limit)).await;
-                let is_refused = matches!(&outcome, Err(error) if error.kind() == ErrorKind::ConnectionRefused);
-                self.rule.counters.is_refused.store(is_refused, Relaxed);
+                *lock(&self.rule.counters.connect_fault) = outcome.as_ref().err().and_then(connect_fault);
                 match outcome {
                     Ok(connected) => connection = Some(connected),
                     Err(error) => Observation::abort(observation, is_fault_of_task(error.kind())),

@@ -2,14 +2,15 @@
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use hyper::header::ACCEPT;
 use hyper::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
+use shoal_proto::model::ConnectFault;
 
 use crate::limits::{
     ABANDONED_AFTER, ABANDONED_IN_SILENCE_AFTER, LATENCY_BOUNDS_MS, LONG_POLL_TIMEOUT, RECENT_REQUESTS, RECENT_TIME,
@@ -41,9 +42,9 @@ pub struct Traffic {
     /// The responses that their task cut short. They are counted under their status too, which is below 500.
     #[serde(default)]
     pub truncated: u64,
-    /// Whether the latest attempt to connect to one of the route's tasks was refused. It is false in a task's counters.
+    /// Why the latest attempt to connect to one of the route's tasks has failed. It is `None` in a task's counters.
     #[serde(default)]
-    pub is_refused: bool,
+    pub connect_fault: Option<ConnectFault>,
     /// The responses with status 429, whether the proxy or a task gave it.
     #[serde(default)]
     pub rate_limited: u64,
@@ -65,7 +66,7 @@ pub(crate) struct Counters {
     truncated: AtomicU64,
     rate_limited: AtomicU64,
     lost_pages: AtomicU64,
-    pub(crate) is_refused: AtomicBool,
+    pub(crate) connect_fault: Mutex<Option<ConnectFault>>,
     /// When the latest requests ended, and whether they failed.
     latest: Mutex<VecDeque<(Instant, bool)>>,
 }
@@ -134,7 +135,7 @@ impl Counters {
             total_micros: self.total_micros.load(Relaxed),
             abandoned: self.abandoned.load(Relaxed),
             truncated: self.truncated.load(Relaxed),
-            is_refused: self.is_refused.load(Relaxed),
+            connect_fault: *lock(&self.connect_fault),
             rate_limited: self.rate_limited.load(Relaxed),
             lost_pages: self.lost_pages.load(Relaxed),
             recent_requests: latest.len() as u64,

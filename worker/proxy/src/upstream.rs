@@ -17,7 +17,8 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use ring::digest::{SHA256, digest};
 use rustix::net::sockopt;
-use shoal_proto::model::TaskId;
+use rustls::CertificateError;
+use shoal_proto::model::{ConnectFault, TaskId};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -375,4 +376,18 @@ pub(crate) fn tune(socket: impl std::os::fd::AsFd) -> io::Result<()> {
     sockopt::set_socket_keepalive(&socket, true)?;
     sockopt::set_tcp_keepidle(&socket, KEEPALIVE_TIME)?;
     Ok(sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_TIME / 6)?)
+}
+
+/// Classifies an error of [`Lease::connect`]. Returns `None` if it tells nothing about the task, as a timeout does.
+pub(crate) fn connect_fault(error: &io::Error) -> Option<ConnectFault> {
+    if error.kind() == io::ErrorKind::ConnectionRefused {
+        return Some(ConnectFault::Refused);
+    }
+    let rustls::Error::InvalidCertificate(defect) = error.get_ref()?.downcast_ref()? else {
+        return Some(ConnectFault::Handshake);
+    };
+    match defect {
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => Some(ConnectFault::ExpiredCertificate),
+        _ => Some(ConnectFault::UntrustedCertificate),
+    }
 }

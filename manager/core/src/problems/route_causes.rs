@@ -23,7 +23,7 @@ use super::route_labels::set_option;
 use super::route_start::{Start, first_reported};
 use super::route_symptoms::{for_busy_site, for_slowness, for_symptom, label_advice, live_nodes, mounted_files};
 use super::server_changes::{
-    ambiguous_server, competing_client, readdressed_server, recreated_server, restarted_server,
+    ambiguous_server, competing_client, failed_job, readdressed_server, recreated_server, restarted_server,
 };
 use super::sign_in::{sign_in_release, sign_in_suspicion};
 use super::site_logs::{logged_cause, rules_out_restart};
@@ -226,7 +226,11 @@ fn lesser_suspect(
         let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
         return services.find_map(|service| change_besides_restart(tables, service, onset));
     }
-    let change = change_or_restart(tables, service, dependencies, onset);
+    let mut change = change_or_restart(tables, service, dependencies, onset);
+    // A known fault of the server has probably made the job fail too.
+    if change.is_none() && evidence.leads.is_empty() {
+        change = failed_job(tables, service, dependencies, onset);
+    }
     if change.is_none() && matches!(fault, Some(ProbeFault::Status(_))) {
         return replaced_container(tables, service, onset);
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use shoal_proto::model::{
-    NodeId, NodeState, ProbeFault, ProblemSubject, Route, Rule, Service, ServiceId, Severity, SubjectKind, TaskState,
-    Timestamp,
+    ConnectFault, NodeId, NodeState, ProbeFault, ProblemSubject, Route, Rule, Service, ServiceId, Severity,
+    SubjectKind, TaskState, Timestamp,
 };
 use shoal_syntax::label::ROUTE_CERTIFICATE;
 
@@ -17,7 +17,7 @@ use super::route_start::failing_since;
 use super::shared_causes::{relate_to_overlay, repair};
 use super::sign_in::{sign_in_of, without_sign_in};
 use super::task_fixes::logs_command;
-use super::{excuses, lost_pages, nodes, pauses, probes, rate_limits};
+use super::{excuses, lost_pages, nodes, pauses, probes, rate_limits, task_tls};
 use crate::limits::{
     ERROR_RATE_LINGERS, FIRST_CERTIFICATE_DELAY, PROBLEM_SLOW_PERIOD, ROUTE_DOWN_DELAY, ROUTE_DOWN_PERCENT,
     ROUTE_ESCALATION_PERCENT, ROUTE_EXPIRY_CRITICAL,
@@ -115,8 +115,8 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         excuses::for_route(check, dependencies.all().chain([&**service]), is_current)
     };
     let (cause, fix) = outage.unwrap_or_else(|| {
-        let (hint, advice) = match short_timeout(check, service, url) {
-            Some(found) if has_slow_probe && fault.is_none() => found,
+        let (hint, advice) = match cause_at_proxy(check, service, url, error_rate, has_slow_probe) {
+            Some(found) if fault.is_none() => found,
             Some(_) | None => likely_cause(check, service, url, &dependencies, probe.as_ref(), most_fail),
         };
         let advice = advice + probe.as_ref().map_or("", |probe| &probe.node_advice);
@@ -165,6 +165,22 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     }
 }
 
+/// Returns the cause and the fix if the proxy itself ends the requests.
+fn cause_at_proxy(
+    check: &Check<'_>,
+    service: &Service,
+    url: &str,
+    error_rate: Option<ErrorRate>,
+    has_slow_probe: bool,
+) -> Option<(String, String)> {
+    let connect_fault = error_rate.and_then(|rate| rate.connect_fault);
+    let handshake = connect_fault.and_then(|fault| task_tls::failed_handshake(check, service, url, fault));
+    if handshake.is_none() && has_slow_probe {
+        return short_timeout(check, service, url);
+    }
+    handshake
+}
+
 fn critical_percent(tables: &Tables, url: &str) -> u8 {
     let record = tables.newest_problem_record(&format!("{}:{url}", Rule::RouteErrors));
     if record.is_some_and(|record| record.end.is_none() && record.problem.severity == Severity::Warning) {
@@ -203,16 +219,29 @@ fn describe_rate(tables: &Tables, rate: ErrorRate) -> String {
     } else {
         format!("{}%", rate.percent)
     };
-    if rate.is_refused {
-        return format!(
-            "At the proxy on {node}, {share} of them fail. A running task refuses connections on the route's port, as \
-             when its server has exited and the script that started it has not."
-        );
+    if let Some(reason) = rate.connect_fault.and_then(describe_connect_fault) {
+        return format!("At the proxy on {node}, {share} of them fail. {reason}");
     }
     format!(
         "At the proxy on {node}, {share} of them get a 5xx status, an incomplete response, or no answer before the \
          visitor gives up."
     )
+}
+
+fn describe_connect_fault(fault: ConnectFault) -> Option<&'static str> {
+    match fault {
+        ConnectFault::Refused => Some(
+            "A running task refuses connections on the route's port, as when its server has exited and the script that \
+             started it has not.",
+        ),
+        ConnectFault::ExpiredCertificate => Some("The certificate that a task presents to the proxy has expired."),
+        ConnectFault::UntrustedCertificate => Some(
+            "A task presents a certificate that lacks the name in shoal.route.task-tls, is not from the CA in \
+             shoal.route.task-ca, or is not valid yet.",
+        ),
+        ConnectFault::Handshake => Some("The TLS handshake with a task fails, as when it serves plain HTTP."),
+        ConnectFault::Unknown => None,
+    }
 }
 
 /// Relates the errors to full or failed disks and blocked overlay ports where the site or its servers run, and
@@ -314,7 +343,7 @@ fn explain_command(url: &str) -> String {
 struct ErrorRate {
     is_down: bool,
     percent: u8,
-    is_refused: bool,
+    connect_fault: Option<ConnectFault>,
     node: NodeId,
 }
 
@@ -330,7 +359,7 @@ fn highest_error_rate(check: &mut Check<'_>, url: &str) -> Option<ErrorRate> {
             highest = highest.max(Some(ErrorRate {
                 is_down: route.is_down,
                 percent: route.error_percent,
-                is_refused: route.is_refused,
+                connect_fault: route.connect_fault,
                 node: node.id,
             }));
         }

@@ -1,5 +1,5 @@
 //! Finds the causes of a site's errors in the services around it: a backend with a new address or a new task, a second
-//! service with a backend's name, and another client that competes for the site's database.
+//! service with a backend's name, and another client that competes for the site's database or has failed in it.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::task_fixes::{logs_command, restart_command};
 use crate::limits::{ROUTE_DOWN_DELAY, ROUTE_RELEASE_PROVEN, SLOW_START};
 use crate::named_hosts::{hosts, resolves_to};
 use crate::names::utc;
-use crate::predicates::is_live;
+use crate::predicates::{has_failed, is_live};
 use crate::store::Tables;
 
 /// Returns the cause and the fix if a service that the site may need was created again while the site kept running. The
@@ -224,6 +224,45 @@ fn describe_run(tables: &Tables, job: &Service, onset: Timestamp) -> Option<(Str
     let fix = format!(
         "{} shows what the job is doing. To stop it, run `shoal service update --label-add {STOPPED}=true {name}`. If \
          the site still fails then, the job's last query goes on: restart the database. {consequence}",
+        logs_command(name)
+    );
+    Some((cause, fix))
+}
+
+/// Returns the cause and the fix if a job that uses one of the site's servers has failed shortly before `onset`.
+pub(super) fn failed_job(
+    tables: &Tables,
+    service: &Service,
+    dependencies: &Dependencies<'_>,
+    onset: Timestamp,
+) -> Option<(String, String)> {
+    let servers = dependencies.servers_of(service);
+    tables.stack_services(service.spec.stack()?).find_map(|job| {
+        let server = servers.iter().find(|server| is_client_of(job, server))?;
+        describe_failed_run(tables, job, server, onset)
+    })
+}
+
+fn describe_failed_run(tables: &Tables, job: &Service, server: &Service, onset: Timestamp) -> Option<(String, String)> {
+    // A failed pre_start step is reported with its release.
+    if !job.spec.mode.is_job() || job.spec.is_one_off() {
+        return None;
+    }
+    let tasks = tables
+        .service_tasks(job.id)
+        .filter(|task| is_shortly_before(task.meta.created_at, onset));
+    let last = tasks.max_by_key(|task| task.meta.created_at)?;
+    if !has_failed(last) || last.status.exit.is_none() {
+        return None;
+    }
+    let name = &job.spec.name;
+    let cause = format!(
+        "This began at about the time of a run of job {name} that failed. It may have left its changes in {} \
+         unfinished.",
+        server.spec.name
+    );
+    let fix = format!(
+        "{} shows how far it got. Undo its changes, or repair the job and run it again.",
         logs_command(name)
     );
     Some((cause, fix))

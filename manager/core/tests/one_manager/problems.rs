@@ -187,7 +187,7 @@ impl Swarm {
                 url: (*url).to_owned(),
                 error_percent: 100,
                 is_down: true,
-                is_refused: false,
+                connect_fault: None,
             });
         }
         self.host.input(Input::Health {
@@ -858,7 +858,7 @@ fn a_missing_report_resolves_nothing() {
             url: "http://a.example".to_owned(),
             error_percent: 50,
             is_down: false,
-            is_refused: false,
+            connect_fault: None,
         }],
         ..HealthReport::default()
     });

@@ -7,7 +7,7 @@ use shoal_history::{
     ContainerReading, Frame, NODE_SERIES, ProxyReading, Reading, Recorder, RouteReading, Sample, route_series,
     service_series,
 };
-use shoal_proto::model::{HealthReport, Timestamp, Workload};
+use shoal_proto::model::{ConnectFault, HealthReport, Timestamp, Workload};
 
 use crate::{START, service};
 
@@ -54,7 +54,7 @@ impl TestHost {
                 service: service(1),
                 service_name: "web".into(),
                 url: "http://a".into(),
-                is_refused: false,
+                connect_fault: None,
                 rate_limited: 0,
                 lost_pages: 0,
                 totals: Sample::default(),
@@ -191,10 +191,10 @@ fn memory_and_throttling_have_hysteresis_and_steady_figures() {
 #[test]
 fn a_failing_route_says_whether_its_task_refuses_connections() {
     let mut host = TestHost::new();
-    for is_refused in [true, false] {
-        host.route.is_refused = is_refused;
+    for fault in [Some(ConnectFault::Refused), None] {
+        host.route.connect_fault = fault;
         let report = host.run(3, |host| host.serve(1, 1));
-        assert_eq!(report.failing_routes[0].is_refused, is_refused);
+        assert_eq!(report.failing_routes[0].connect_fault, fault);
     }
 }
 

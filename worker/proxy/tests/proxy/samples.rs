@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use shoal_proto::model::{CanaryRoute, LoadReport, ServiceRecord, Share, Version};
+use shoal_proto::model::{CanaryRoute, ConnectFault, LoadReport, ServiceRecord, Share, Version};
 use shoal_proxy::control::ProxyRequest;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -293,10 +293,10 @@ async fn a_route_reports_refused_connections_until_one_is_accepted() {
     proxy.set_service(1, "http://shop.test", &[3]).await;
     proxy.answered(&get("/", ""), 502).await;
     let stats = proxy.channel.call(&ProxyRequest::Stats).await.unwrap();
-    assert!(stats.routes[0].is_refused);
+    assert_eq!(stats.routes[0].connect_fault, Some(ConnectFault::Refused));
 
     proxy.set_service(1, "http://shop.test", &[1]).await;
     proxy.relayed(&get("/", ""), 500, "").await;
     let stats = proxy.channel.call(&ProxyRequest::Stats).await.unwrap();
-    assert!(!stats.routes[0].is_refused);
+    assert_eq!(stats.routes[0].connect_fault, None);
 }

@@ -11,7 +11,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
-use shoal_proto::model::ServiceRecord;
+use shoal_proto::model::{ConnectFault, ServiceRecord};
+use shoal_proxy::control::ProxyRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -71,6 +72,29 @@ async fn a_task_gets_requests_only_if_its_certificate_has_the_name_and_the_root(
             open.push(task);
         }
         client.response(status).await;
+    }
+}
+
+#[tokio::test]
+async fn a_route_reports_why_it_refuses_a_task_s_certificate() {
+    let mut proxy = Proxy::start("http://shop.test").await;
+    let ca = self_signed("ca.test");
+    let key = KeyPair::generate().unwrap();
+    let configs = [("ca".to_owned(), ca.pem())].into();
+    let record = proxy.record(1, "http://shop.test task-tls=app.test task-ca=ca", &[1]);
+    proxy.put(1, ServiceRecord { configs, ..record }).await;
+    for (name, last_year, fault) in [
+        ("app.test", 2001, ConnectFault::ExpiredCertificate),
+        ("other.test", 2999, ConnectFault::UntrustedCertificate),
+    ] {
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        let certificate = params.signed_by(&key, &ca).unwrap();
+        let mut client = proxy.send(&get("/", "")).await;
+        assert!(accept(&mut proxy, &certificate, &key).await.is_none());
+        client.response(502).await;
+        let stats = proxy.channel.call(&ProxyRequest::Stats).await.unwrap();
+        assert_eq!(stats.routes[0].connect_fault, Some(fault));
     }
 }
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use shoal_manager_core::Input;
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
-    ActorKind, Availability, ControlRequest, DiskFault, EndpointMode, FailingRoute, HealthReport, IpamConfig, Mount,
-    MountKind, NetworkAttachmentSpec, NetworkSpec, NodeId, PathFaults, ReleasePolicy, Rollback, Rule, ServiceMode,
-    ServiceSpec, UpdateOrder,
+    ActorKind, Availability, ConnectFault, ControlRequest, DiskFault, EndpointMode, FailingRoute, HealthReport,
+    IpamConfig, Mount, MountKind, NetworkAttachmentSpec, NetworkSpec, NodeId, PathFaults, ReleasePolicy,
+    RestartCondition, Rollback, Rule, ServiceMode, ServiceSpec, UpdateOrder,
 };
 
 use super::advice::probed;
@@ -160,7 +160,7 @@ fn a_warning_about_errors_waits_despite_a_short_alert_delay() {
             url: SITE.to_owned(),
             error_percent: 9,
             is_down: false,
-            is_refused: false,
+            connect_fault: None,
         }],
         ..HealthReport::default()
     });
@@ -434,6 +434,24 @@ fn errors_name_a_job_that_has_just_begun_to_use_the_database() {
     );
 }
 
+#[test]
+fn errors_name_a_job_that_has_just_failed_in_the_database() {
+    let mut job = in_stack("shop", "reprice", service("crash", 1));
+    job.task.restart.condition = RestartCondition::None;
+    job.mode = ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    };
+    let mut swarm = with_second_client(job);
+    swarm.wait(10);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(100);
+    let records = swarm.announced();
+    let outage = records.iter().find(|record| record.problem.rule == Rule::RouteErrors);
+    let cause = &outage.unwrap().problem.cause;
+    assert!(cause.contains("a run of job shop_reprice"), "{cause}");
+}
+
 pub(super) fn stalled_disk() -> HealthReport {
     let fault = DiskFault {
         path: "/var/lib/shoal".to_owned(),
@@ -622,7 +640,7 @@ fn error_rate(error_percent: u8, is_down: bool) -> HealthReport {
             url: SITE.to_owned(),
             error_percent,
             is_down,
-            is_refused: false,
+            connect_fault: None,
         }],
         ..HealthReport::default()
     }
@@ -634,12 +652,39 @@ fn an_outage_without_a_probe_names_refused_connections_and_no_outdated_rate() {
     swarm.create(with_routes(&[SITE], service("web", 1)));
     swarm.wait(1000);
     let mut report = error_rate(40, true);
-    report.failing_routes[0].is_refused = true;
+    report.failing_routes[0].connect_fault = Some(ConnectFault::Refused);
     swarm.report(report);
     swarm.wait(100);
     swarm.assert_outage("most or all of them fail. A running task refuses connections");
     let fix = &swarm.announced()[0].problem.fix;
     assert!(fix.contains("has exited, `shoal service update --force web`"), "{fix}");
+}
+
+#[test]
+fn an_expired_certificate_of_a_task_is_not_blamed_on_a_release() {
+    for (fault, cause, blames_release) in [
+        (
+            ConnectFault::ExpiredCertificate,
+            "presents to the proxy has expired",
+            false,
+        ),
+        (ConnectFault::UntrustedCertificate, "lacks the name", true),
+        (ConnectFault::Handshake, "serves plain HTTP", true),
+    ] {
+        let mut swarm = Swarm::new();
+        for (image, seconds) in [("web:1", 1000), ("web:2", 60)] {
+            swarm.release(with_routes(&[SITE], in_stack("shop", "web", service(image, 1))), false);
+            swarm.wait(seconds);
+        }
+        let mut report = error_rate(100, true);
+        report.failing_routes[0].connect_fault = Some(fault);
+        swarm.report(report);
+        swarm.wait(100);
+        swarm.assert_outage(cause);
+        let fix = &swarm.announced()[0].problem.fix;
+        assert_eq!(fix.starts_with("To undo that release"), blames_release, "{fix}");
+        assert!(fix.contains("shoal.route.task-"), "{fix}");
+    }
 }
 
 #[test]
