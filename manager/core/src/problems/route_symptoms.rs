@@ -11,7 +11,7 @@ use super::probes::has_task_tls;
 use super::rate_limits::for_one_client;
 use super::route_labels::set_option;
 use super::sign_in::sign_in_of;
-use super::task_fixes::{failed_requests_command, is_safe_to_paste, logs_command, restart_command};
+use super::task_fixes::{failed_requests_command, is_safe_to_paste, logs_command, restart_command, server_restart};
 use super::wait_advice::Activity;
 use crate::explain::remedies;
 use crate::limits::DEPENDENCIES_NAMED_MAX;
@@ -174,14 +174,14 @@ pub(super) fn for_symptom(
         );
     }
     // A paused or hung task looks like a working one to the leader.
-    let mut names: Vec<&str> = Vec::new();
+    let mut needed: Vec<&Service> = Vec::new();
     let external = dependencies.external.iter().copied();
     for other in external.chain(needed_in_stack(tables, service, dependencies)) {
-        if names.len() < DEPENDENCIES_NAMED_MAX && !names.contains(&other.spec.name.as_str()) {
-            names.push(&other.spec.name);
+        if needed.len() < DEPENDENCIES_NAMED_MAX && needed.iter().all(|known| known.id != other.id) {
+            needed.push(other);
         }
     }
-    let (cause, mut fix) = unexplained(service, &names, fault);
+    let (cause, mut fix) = unexplained(service, &needed, fault);
     if let Some(advice) = host_gateway_advice(tables, service) {
         fix = format!("{fix} {advice}");
     }
@@ -211,10 +211,11 @@ fn host_gateway_advice(tables: &Tables, service: &Service) -> Option<String> {
 }
 
 /// Advises logs and restarts. Only the logs have the reason, and a message never quotes them.
-fn unexplained(service: &Service, needed: &[&str], fault: Option<ProbeFault>) -> (String, String) {
+fn unexplained(service: &Service, needed: &[&Service], fault: Option<ProbeFault>) -> (String, String) {
     let name = &service.spec.name;
     let mut logs = vec![logs_command(name)];
-    logs.extend(needed.iter().copied().map(logs_command));
+    let names: Vec<&str> = needed.iter().map(|other| other.spec.name.as_str()).collect();
+    logs.extend(names.iter().copied().map(logs_command));
     let read = format!("To see why, run {}, and repair what the logs show.", logs.join(" and "));
     let restart = format!(
         "If the program hangs or has exited, {} restarts it.",
@@ -251,8 +252,8 @@ fn unexplained(service: &Service, needed: &[&str], fault: Option<ProbeFault>) ->
         Some(ProbeFault::Connection | ProbeFault::NoSignInService) => vec![read, restart],
     };
     if !needed.is_empty() && fault != Some(ProbeFault::Connection) {
-        causes.push(format!("The site may need {}.", needed.join(", ")));
-        let commands: Vec<String> = needed.iter().copied().map(restart_command).collect();
+        causes.push(format!("The site may need {}.", names.join(", ")));
+        let commands: Vec<String> = needed.iter().map(|other| server_restart(&other.spec)).collect();
         fixes.push(format!(
             "If a service that the site needs is paused, hangs or has exited, restart it: {}.",
             commands.join(" or ")

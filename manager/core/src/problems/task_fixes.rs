@@ -377,6 +377,15 @@ pub(super) fn restart_command(name: &str) -> String {
     format!("`shoal service update --force {name}`")
 }
 
+/// Like [`restart_command`], for a server such as a cache. It says so if the server keeps no data through a restart.
+pub(super) fn server_restart(spec: &ServiceSpec) -> String {
+    let command = restart_command(&spec.name);
+    if writes_local_data(&spec.task) {
+        return command;
+    }
+    format!("{command} (it has no volume, so it loses any data that it holds)")
+}
+
 /// Like [`is_safe_to_paste`], but also accepts a quoted constraint or label.
 fn is_safe_command(command: &str) -> bool {
     let has_paired_quotes = command.matches('\'').count().is_multiple_of(2);

@@ -7,7 +7,7 @@ use super::check::Check;
 use super::dependencies::Dependencies;
 use super::probes::FailingProbe;
 use super::rate_limits::for_one_client;
-use super::task_fixes::{logs_command, restart_command};
+use super::task_fixes::{logs_command, restart_command, server_restart};
 use super::waits::{Link, Peer, chain, peer_at};
 use crate::names::{node_name, task_name};
 use crate::store::Tables;
@@ -120,9 +120,9 @@ fn describe_wait(
         Peer::Service(server) if server.spec.stack() == link.service.spec.stack() => {
             let name = &server.spec.name;
             let fix = if is_connected {
-                for_slow_server(name, port)
+                for_slow_server(server, port)
             } else {
-                for_unreachable_server(name)
+                for_unreachable_server(server)
             };
             (format!("{symptom} {name} on port {port}"), fix)
         }
@@ -162,8 +162,9 @@ fn describe_wait(
     }
 }
 
-fn for_slow_server(name: &str, port: u16) -> String {
-    let restart = restart_command(name);
+fn for_slow_server(server: &Service, port: u16) -> String {
+    let name = &server.spec.name;
+    let restart = server_restart(&server.spec);
     let network = "If it has no waiting work, the network may lose packets, which `shoal doctor` on its node shows.";
     if port != POSTGRES_PORT {
         return format!(
@@ -181,11 +182,12 @@ fn for_slow_server(name: &str, port: u16) -> String {
     )
 }
 
-fn for_unreachable_server(name: &str) -> String {
+fn for_unreachable_server(server: &Service) -> String {
+    let name = &server.spec.name;
     format!(
         "`shoal doctor` checks the network between the nodes. If {name} hangs, and so has stopped accepting \
          connections, restart it with {}.",
-        restart_command(name)
+        server_restart(&server.spec)
     )
 }
 
