@@ -138,6 +138,10 @@ pub(crate) const EXITS_LINGER: Duration = Duration::from_secs(30);
 /// Problems of related subjects that begin within this time of each other count as one incident.
 pub(crate) const INCIDENT_WINDOW: Duration = Duration::from_mins(3);
 
+/// A release that has shown no failure for this long is a lesser suspect than the next one. The nodes report an outage
+/// within this time.
+pub(crate) const RELEASE_SEEMS_GOOD: Duration = Duration::from_secs(90);
+
 /// A release is not the cause of a route's errors if none were reported for this long after its rollout. It allows for
 /// the three minutes over which the nodes count errors.
 pub(crate) const ROUTE_RELEASE_PROVEN: Duration = Duration::from_mins(5);

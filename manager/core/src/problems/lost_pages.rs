@@ -1,18 +1,20 @@
 //! Reports a route on which pages that have worked, or the site's own scripts, give status 404. A probe sees only its
 //! own path, and the error rate ignores that status, which scanners cause all the time.
 
-use shoal_proto::model::{Rule, Service, Severity};
+use shoal_proto::model::{Route, Rule, Service, Severity, Timestamp};
+use shoal_syntax::label::ROUTE;
 
 use super::check::Check;
 use super::dependencies::{Dependencies, route_suspects};
 use super::other_changes::{change_before, replaced_container};
 use super::rate_limits::highest_share;
-use super::rollbacks::release_before_errors;
+use super::rollbacks::{release_before_errors, undo_creation};
 use super::route_causes::change_nearby;
 use super::route_start::failing_since;
 use super::route_symptoms::mounted_files;
-use crate::limits::{ERROR_RATE_LINGERS, ROUTE_DOWN_PERCENT};
-use crate::names::node_name;
+use crate::limits::{ERROR_RATE_LINGERS, ROUTE_DOWN_PERCENT, ROUTE_RELEASE_SUSPECTED};
+use crate::names::{node_name, utc};
+use crate::store::Tables;
 
 const NOT_FOUND: u16 = 404;
 
@@ -38,6 +40,7 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_pro
     let release = release_before_errors(tables, service, since)
         .filter(|release| release.explains(since))
         .map(|release| (release.cause, release.fix))
+        .or_else(|| taken_path(tables, service, url, since))
         .or_else(|| change_nearby(tables, service, &dependencies, since, since));
     let is_site_down = percent >= ROUTE_DOWN_PERCENT && (release.is_some() || !has_probe);
     let suspect = release
@@ -57,4 +60,45 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_pro
     }
     // A site with several names gives one message.
     finding.suspects.extend(route_suspects(tables, service));
+}
+
+/// Returns the cause and the fix if the service is new, and its route has taken a path from a wider one.
+fn taken_path(tables: &Tables, service: &Service, url: &str, since: Timestamp) -> Option<(String, String)> {
+    if since.since(service.meta.created_at) >= ROUTE_RELEASE_SUSPECTED {
+        return None;
+    }
+    let mut routes = tables.route_spec(service.id)?.routes.iter();
+    let route = routes.find(|route| route.to_string() == url)?;
+    let former = wider_service(tables, service, route)?;
+    // The stack's viewers must not learn the names of other stacks' services.
+    let former = if former.spec.stack() == service.spec.stack() {
+        former.spec.name.as_str()
+    } else {
+        "a service of another stack"
+    };
+    let name = &service.spec.name;
+    let cause = format!(
+        "Service {name} was created at {}, and its route has taken that path from {former}.",
+        utc(service.meta.created_at)
+    );
+    let mut fix = format!("Give {name} another path in its label {ROUTE}, or make it serve those pages.");
+    if let Some(rollback) = undo_creation(tables, service, since) {
+        fix = format!("{rollback} {fix}");
+    }
+    Some((cause, fix))
+}
+
+/// Returns the older service that would get the route's requests without it.
+fn wider_service<'a>(tables: &'a Tables, service: &Service, route: &Route) -> Option<&'a Service> {
+    let mut candidates = Vec::new();
+    for (other, routes, _) in tables.host_services(&route.host) {
+        for (wider, options) in routes.with_options() {
+            let is_older = other.meta.created_at < service.meta.created_at;
+            if is_older && wider.host == route.host && options.matches(wider, &route.path) {
+                candidates.push((wider.path.len(), &**other));
+            }
+        }
+    }
+    let (_, narrowest) = candidates.into_iter().max_by_key(|(length, _)| *length)?;
+    Some(narrowest)
 }

@@ -24,7 +24,11 @@ pub(super) fn incomplete_revert(tables: &Tables, service: &Service, since: Times
         .rfind(|revision| revision.origin != RevisionOrigin::Direct)?;
     let at = revision.meta.created_at;
     let is_recent = at <= since && since.since(at) < ROUTE_RELEASE_SUSPECTED;
-    if !is_recent {
+    // A job that has succeeded since the revert works with the data that the revert has left.
+    let mut tasks = tables.service_tasks(service.id);
+    let has_worked = service.spec.mode.is_job()
+        && tasks.any(|task| task.meta.created_at > revision.since && task.status.state == TaskState::Complete);
+    if !is_recent || has_worked {
         return None;
     }
     let up = up_command(&service.spec);

@@ -10,20 +10,24 @@ use shoal_proto::model::{
     EntryStage, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service, ServiceSpec, Severity, StackRevision,
     Timestamp, UpdateState,
 };
+use shoal_syntax::label::SCHEDULE;
 
 use super::addresses::unresolved;
 use super::spec_changes::{changes, has_other_tasks, risky_changes, serves_differently};
 use super::task_fixes::is_safe_to_paste;
 use super::undo::{caution_for_update, guard_warning, rotation_reminder, service_rollback, stack_rollback};
 use crate::limits::{
-    DEPENDENCIES_NAMED_MAX, EXIT_RECENT, INCIDENT_WINDOW, RELEASE_SUSPECTED, ROUTE_RELEASE_PROVEN,
+    DEPENDENCIES_NAMED_MAX, EXIT_RECENT, INCIDENT_WINDOW, RELEASE_SEEMS_GOOD, RELEASE_SUSPECTED, ROUTE_RELEASE_PROVEN,
     ROUTE_RELEASE_SUSPECTED,
 };
 use crate::names::utc;
 use crate::predicates::{has_failed, update_state};
+use crate::releases::has_run_job;
 use crate::store::Tables;
 
 const THAT_RELEASE: &str = "that release";
+const SUSPECT_MIGRATION: &str = "A rollback does not undo what its pre_start step or job did to the data, so if the \
+    earlier version fails too, undo or correct that migration.";
 
 /// The sentences that a finding gains if a release may have caused it.
 pub(super) struct Suspicion {
@@ -57,6 +61,8 @@ struct Culprit<'a> {
     at: Timestamp,
     /// The time of the last release before the failure, which may be a later one.
     last_at: Timestamp,
+    /// What to try if undoing this change does not help.
+    fallback: Option<String>,
 }
 
 impl Culprit<'_> {
@@ -71,6 +77,9 @@ impl Culprit<'_> {
         let mut fix = self.fix;
         if let Some(reminder) = rotation_reminder(&self.earlier, &service.spec) {
             fix = format!("{fix} {reminder}");
+        }
+        if let Some(fallback) = self.fallback {
+            fix = format!("{fix} {fallback}");
         }
         Suspicion {
             cause: format!("This began after {} at {} ({changes}).", self.name, utc(self.at)),
@@ -203,7 +212,8 @@ pub(super) fn release_of_placement(tables: &Tables, service: &Service, now: Time
     release_before_errors(tables, service, now).filter(|release| release.has_command)
 }
 
-/// Names the release that removed or added other services of the stack shortly before this one began to fail.
+/// Names the release that removed, added or rescheduled other services of the stack shortly before this one began
+/// to fail.
 pub(super) fn release_of_stack(tables: &Tables, service: &Service, since: Timestamp) -> Option<Suspicion> {
     let mut revisions = tables.stack_revisions(service.spec.stack()?);
     revisions.retain(|revision| !matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted));
@@ -222,7 +232,7 @@ pub(super) fn release_of_stack(tables: &Tables, service: &Service, since: Timest
         let entries = tables.entries_of(revision.id);
         let differences: Vec<String> = entries
             .iter()
-            .filter_map(|entry| removal_or_addition(tables, revision, entry))
+            .filter_map(|entry| change_of_neighbour(tables, revision, entry))
             .take(DEPENDENCIES_NAMED_MAX)
             .collect();
         if differences.is_empty() || was_failing_before(tables, service, at) {
@@ -250,6 +260,22 @@ pub(super) fn release_of_stack(tables: &Tables, service: &Service, since: Timest
         });
     }
     None
+}
+
+/// Says how to undo the release that created the service shortly before `since`.
+pub(super) fn undo_creation(tables: &Tables, service: &Service, since: Timestamp) -> Option<String> {
+    let revisions = tables.stack_revisions(service.spec.stack()?);
+    let is_creation = |revision: &Arc<StackRevision>| {
+        let entry = tables.entry_named(revision.id, &service.spec.name);
+        entry.is_some_and(|entry| entry.before.is_none())
+    };
+    let index = revisions.iter().rposition(is_creation)?;
+    if since.since(revisions[index].meta.created_at) >= ROUTE_RELEASE_SUSPECTED {
+        return None;
+    }
+    let target = revisions[..index].iter().rfind(|older| is_good_target(tables, older))?;
+    let later = &revisions[index + 1..];
+    Some(stack_rollback(tables, target, later, &service.spec, None))
 }
 
 /// Names a host that no service answers to, or else one of the `external` services that was updated shortly before
@@ -287,8 +313,8 @@ pub(super) fn change_elsewhere(
     None
 }
 
-/// Describes an entry that has removed or added its service, unless that was undone or undoes a removal.
-fn removal_or_addition(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> Option<String> {
+/// Describes an entry that has removed, added or rescheduled its service, unless that was undone or undoes a removal.
+fn change_of_neighbour(tables: &Tables, revision: &StackRevision, entry: &RevisionEntry) -> Option<String> {
     let exists = tables.service_named(&entry.name).is_some();
     // Docker's client creates a stack's services one by one.
     let is_deploy = revision.origin != RevisionOrigin::Direct;
@@ -297,8 +323,15 @@ fn removal_or_addition(tables: &Tables, revision: &StackRevision, entry: &Revisi
         (None, Some(_)) if exists && is_deploy && !was_removed(tables, &revision.stack, &entry.name) => {
             Some(format!("added {}", entry.name))
         }
+        (Some(before), Some(after)) if exists && has_new_schedule(before, after) => {
+            Some(format!("changed the schedule of job {}", entry.name))
+        }
         _ => None,
     }
+}
+
+fn has_new_schedule(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    after.labels.contains_key(SCHEDULE) && before.labels.get(SCHEDULE) != after.labels.get(SCHEDULE)
 }
 
 /// Returns whether a stored revision of the stack has removed a service with this name.
@@ -363,6 +396,7 @@ fn first_unproven_update<'a>(tables: &Tables, service: &'a Service, since: Times
         released: None,
         at,
         last_at: at,
+        fallback: None,
     };
     let mut tasks: Vec<_> = tables.service_tasks(service.id).collect();
     tasks.sort_by_key(|task| task.meta.created_at);
@@ -436,7 +470,7 @@ fn undo_updates(tables: &Tables, service: &Service, previous: &ServiceSpec, good
 }
 
 /// Goes back through the revisions that changed the service, until one has worked for long enough to show a failure.
-/// A rollback is never blamed.
+/// One that has worked only briefly is the second suspect. A rollback is never blamed.
 fn first_unproven_revision<'a>(
     tables: &'a Tables,
     service: &Service,
@@ -447,6 +481,8 @@ fn first_unproven_revision<'a>(
     revisions.retain(|revision| !matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted));
     // The newest comes first.
     let mut culprits: Vec<Culprit<'a>> = Vec::new();
+    // The position of the newest one that has replaced a revision which seemed to work.
+    let mut likeliest = None;
     for (index, revision) in revisions.iter().enumerate().rev() {
         let Some(entry) = tables.entry_named(revision.id, &service.spec.name) else {
             continue;
@@ -469,6 +505,9 @@ fn first_unproven_revision<'a>(
             if !was_broken && next.at.since(at) >= INCIDENT_WINDOW {
                 break;
             }
+            if !was_broken && next.at.since(at) >= RELEASE_SEEMS_GOOD {
+                likeliest.get_or_insert(culprits.len() - 1);
+            }
             if next.last_at <= since {
                 last_at = next.last_at;
             }
@@ -488,6 +527,9 @@ fn first_unproven_revision<'a>(
                 "Back up the service's data first, because the newer image may have converted it. ",
             );
         }
+        if tables.entries_of(revision.id).iter().any(|entry| has_run_job(entry)) {
+            fix = format!("{fix} {SUSPECT_MIGRATION}");
+        }
         culprits.push(Culprit {
             name: revision_name(revision),
             fix,
@@ -496,9 +538,18 @@ fn first_unproven_revision<'a>(
             released: entry.after.as_deref(),
             at,
             last_at,
+            fallback: None,
         });
     }
-    culprits.pop()
+    let oldest = culprits.pop()?;
+    let Some(mut likeliest) = likeliest.and_then(|index| culprits.into_iter().nth(index)) else {
+        return Some(oldest);
+    };
+    likeliest.fallback = Some(format!(
+        "If the failure stays, suspect {}, which came shortly before. {}",
+        oldest.name, oldest.fix
+    ));
+    Some(likeliest)
 }
 
 /// Says how to undo `revisions[index]`, before which the service had the spec `earlier`. If possible, that leaves the

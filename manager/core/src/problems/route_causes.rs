@@ -129,8 +129,10 @@ pub(super) fn likely_cause(
         }
         // The site's own release often is that of its neighbours too.
         if fault.is_none() && !has_rollback && was_just_rolled_back(check, service, since) {
-            let cause = "It has just been rolled back, and the error rate still includes earlier requests.";
-            leads.push((cause.to_owned(), NOTHING_NEEDED.to_owned()));
+            let cause = "It has just been rolled back, and the error rate may still include earlier requests.";
+            let fix =
+                format!("{NOTHING_NEEDED} Otherwise check what the undone release did to the data, as in a migration.");
+            leads.push((cause.to_owned(), fix));
         } else if may_blame_change && !lacks_server && !has_rollback {
             leads.extend(change_nearby(tables, service, dependencies, since, onset));
         }

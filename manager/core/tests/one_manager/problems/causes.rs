@@ -489,6 +489,19 @@ fn a_rollback_skips_a_revision_that_had_no_time_to_fail() {
 }
 
 #[test]
+fn a_revision_that_has_worked_briefly_is_the_second_suspect() {
+    let mut swarm = Swarm::new();
+    for (image, seconds) in [("web:1", 1000), ("web:2", 100), ("web:3", 20)] {
+        swarm.release(with_routes(&[SITE], in_stack("shop", "web", service(image, 1))), false);
+        swarm.wait(seconds);
+    }
+    swarm.fail_routes(&[SITE]);
+    expect(&mut swarm, "began after revision 3", "shoal stack rollback shop 2");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert_eq!(fix.split('`').nth(3), Some("shoal stack rollback shop 1"), "{fix}");
+}
+
+#[test]
 fn a_deploy_without_changes_ends_a_reverted_release() {
     let mut swarm = Swarm::new();
     for image in ["web:1", "crash", "web:1"] {

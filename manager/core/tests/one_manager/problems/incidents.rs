@@ -728,6 +728,25 @@ fn an_update_that_adds_an_allow_list_is_announced_once() {
 }
 
 #[test]
+fn errors_name_the_release_that_has_changed_a_job_s_schedule() {
+    let mut swarm = Swarm::new();
+    swarm.release(with_routes(&[SITE], in_stack("shop", "web", service("web", 1))), false);
+    for (schedule, seconds) in [("0 3 29 2 *", 1000), ("* * * * *", 70)] {
+        swarm.release(
+            labelled("schedule", schedule, in_stack("shop", "rebuild", job("works"))),
+            false,
+        );
+        swarm.wait(seconds);
+    }
+    swarm.fail_routes(&[SITE]);
+    expect(
+        &mut swarm,
+        "changed the schedule of job shop_rebuild",
+        "shoal stack rollback shop 2",
+    );
+}
+
+#[test]
 fn a_run_that_still_retries_is_not_forced() {
     let mut swarm = Swarm::new();
     swarm.create(job("crash"));

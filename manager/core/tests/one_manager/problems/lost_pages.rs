@@ -42,6 +42,26 @@ fn a_release_that_loses_pages_gives_one_message_with_its_rollback() {
 }
 
 #[test]
+fn a_new_service_that_takes_a_path_is_named() {
+    let mut swarm = running();
+    let url = format!("{SITE}/upload");
+    swarm.release(
+        with_routes(&[&url], in_stack("shop", "files", service("files", 1))),
+        false,
+    );
+    swarm.wait(60);
+    swarm.report(HealthReport {
+        routes_with_lost_pages: vec![(url, 80)],
+        ..HealthReport::default()
+    });
+    expect(
+        &mut swarm,
+        "has taken that path from shop_web",
+        "shoal stack rollback shop 1",
+    );
+}
+
+#[test]
 fn without_a_change_the_fix_lists_the_pages() {
     let mut swarm = running();
     lose_pages(&mut swarm, 20);

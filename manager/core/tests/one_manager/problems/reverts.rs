@@ -255,6 +255,16 @@ fn a_failed_migration_is_announced_with_its_exit_code() {
     expect(&mut swarm, "failed with exit code 3.", "shoal up");
 }
 
+#[test]
+fn the_rollback_of_a_release_with_a_migration_says_that_the_migration_stays() {
+    let mut swarm = release_with_migration("web:2", "migration");
+    swarm.wait(40);
+    swarm.fail_routes(&[SITE]);
+    expect(&mut swarm, "revision 2", "shoal stack rollback shop 1");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("undo or correct that migration"), "{fix}");
+}
+
 fn stop(swarm: &mut Swarm, name: &str) {
     let stored = swarm.host.plane.tables().service_named(name).unwrap();
     let request = ControlRequest::UpdateService {
