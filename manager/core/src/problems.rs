@@ -25,6 +25,7 @@ mod other_changes;
 mod pauses;
 mod probes;
 mod rate_limits;
+mod refused_visitors;
 mod releases;
 mod reverts;
 mod rollbacks;

@@ -27,6 +27,7 @@ pub use dns::{
     CredentialError, ExternalAccount, SecretDefect, external_account, has_provider, is_record_added, provider,
 };
 pub use leaf::Leaf;
+pub(crate) use leaf::Origin;
 pub use references::sign_in_service;
 pub(crate) use references::{
     Content, SignInFault, allowance_hint, default_error_page, find_sign_in, named_contents, named_object, named_service,

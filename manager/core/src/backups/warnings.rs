@@ -2,7 +2,7 @@
 //! if an update ends or weakens them.
 
 use shoal_proto::model::{
-    Mount, MountKind, ServiceMode, ServiceSpec, SnapshotOptions, WAIT_FOR_VOLUMES, WaitForVolumes,
+    Labels, Mount, MountKind, ServiceMode, ServiceSpec, SnapshotOptions, WAIT_FOR_VOLUMES, WaitForVolumes,
 };
 use shoal_syntax::label::{BACKUP_COMMAND, BACKUP_ENABLED, BACKUP_KEEP, BACKUP_SCHEDULE};
 
@@ -90,6 +90,31 @@ pub(crate) fn for_ended_backups(tables: &Tables, before: &ServiceSpec, after: &S
     (has_backups(before) && !has_backups(after)).then(|| remedy(before, after))
 }
 
+/// Returns the old and the new rules of retention, if the next scheduled backup may remove what the old ones have kept.
+pub(crate) fn shorter_retention(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Option<[String; 2]> {
+    if before.labels == after.labels {
+        return None;
+    }
+    shorter_retention_in(&effective(tables, before).labels, &effective(tables, after).labels)
+}
+
+/// Like [`shorter_retention`], for the labels of a service with its defaults, or those of the swarm.
+pub(crate) fn shorter_retention_in(before: &Labels, after: &Labels) -> Option<[String; 2]> {
+    let settings = |labels: &Labels| Settings::from_labels(&without_adjustments(labels)).ok()?.backup;
+    let old = settings(before)?;
+    let new = settings(after)?;
+    let is_scheduled = old.schedule.is_some() && new.schedule.is_some();
+    let describe = |rules: &[String]| {
+        if rules.is_empty() {
+            "all".to_owned()
+        } else {
+            rules.join(",")
+        }
+    };
+    (is_scheduled && old.to == new.to && keeps_fewer(&old.keep, &new.keep))
+        .then(|| [describe(&old.keep), describe(&new.keep)])
+}
+
 /// Adds the swarm's default backups. It makes no difference here which member of a group makes them.
 fn effective(tables: &Tables, spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
@@ -105,6 +130,12 @@ fn effective(tables: &Tables, spec: &ServiceSpec) -> ServiceSpec {
 fn remedy(before: &ServiceSpec, after: &ServiceSpec) -> String {
     if is_left_out(after) && !is_left_out(before) {
         format!("remove the label {BACKUP_ENABLED}=false")
+    } else if after
+        .labels
+        .get(BACKUP_KEEP)
+        .is_some_and(|keep| before.labels.get(BACKUP_KEEP) != Some(keep))
+    {
+        "give the labels their earlier values before the next scheduled backup".to_owned()
     } else {
         "add the labels again; a stack file needs them under deploy.labels".to_owned()
     }

@@ -389,3 +389,11 @@ pub(super) fn stack_subject(stack: &str) -> ProblemSubject {
         ..subject(SubjectKind::Stack, &stack, stack)
     }
 }
+
+/// Returns the event for a change of the service that may be a mistake.
+pub(super) fn release_warning(service: &Service, now: Timestamp, title: &str, cause: &str, fix: &str) -> Problem {
+    Problem {
+        severity: Severity::Warning,
+        ..problem(Rule::Release, service_subject(service), now, title, cause, fix)
+    }
+}

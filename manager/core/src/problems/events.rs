@@ -1,4 +1,4 @@
-//! Describes releases and failovers as events. [`lost_protection`] describes further kinds.
+//! Describes releases and failovers as events. [`lost_protection`] and [`refused_visitors`] describe further kinds.
 //!
 //! An event is derived from the change that completes it, not from the stored state. Releases and failovers that
 //! completed before the swarm recorded events therefore never get one.
@@ -10,9 +10,9 @@ use shoal_proto::model::{
 
 use super::check::{problem, service_subject, stack_subject, subject};
 use super::data::data_subject;
-use super::lost_protection;
 use super::rollbacks::by_author;
 use super::spec_changes::{changes, short_image};
+use super::{lost_protection, refused_visitors};
 use crate::names::display_name;
 use crate::predicates::update_state;
 use crate::routes;
@@ -57,7 +57,12 @@ pub(super) fn of_change(tables: &Tables, change: &Change, now: Timestamp) -> Vec
             after: Some(new),
         }) => events.extend(of_failover(tables, old, new)),
         Change::SecretOrConfig(Difference { before: Some(old), .. }) => {
-            warnings.extend(lost_protection::of_certificate(tables, old, now));
+            warnings.extend(refused_visitors::of_certificate(tables, old, now));
+            warnings.extend(refused_visitors::of_users(tables, old, now));
+        }
+        Change::Cluster(Difference { before: Some(old), .. }) => {
+            warnings.extend(lost_protection::of_cluster(tables, old, now));
+            warnings.extend(refused_visitors::of_ports(tables, old, now));
         }
         Change::Node(Difference {
             before: Some(old),

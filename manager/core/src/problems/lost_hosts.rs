@@ -109,7 +109,7 @@ pub(super) fn lost_hosts(tables: &Tables, before: &ServiceSpec, after: &ServiceS
     lost.into_iter().collect()
 }
 
-fn is_served(tables: &Tables, host: &str) -> bool {
+pub(super) fn is_served(tables: &Tables, host: &str) -> bool {
     let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
     let has_route = |name: &str| tables.host_services(name).next().is_some();
     has_route(host) || wildcard.is_some_and(|name| has_route(&name))

@@ -1,20 +1,22 @@
 //! Describes, as events, changes that are often mistakes and that no rule would notice afterwards: the removal of a
-//! probed site, the end of a service's backups or of a job's schedule, a release that takes a volume or a
-//! probed path away, an allow list or a password for a public route, a rollback that takes a guard away, and a
-//! self-signed certificate in place of a CA's.
+//! probed site, the end of backups or of a job's schedule, a shorter retention, a release that takes a volume or a
+//! probed path away, and a rollback that takes a guard away. [`refused_visitors`] has those that keep visitors out.
 //!
 //! Their commands print a warning at most, which a script hides. Each may be intended, so it gives one message
 //! and no open problem.
 
 use shoal_proto::model::{
-    Problem, RevisionOrigin, RevisionState, Route, RouteSpec, Rule, SecretOrConfig, Service, ServiceSpec, Severity,
+    Cluster, Mount, MountKind, Problem, RevisionOrigin, RevisionState, Route, Rule, Service, ServiceSpec, Severity,
     StackRevision, Timestamp, UpdateState,
 };
-use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, SCHEDULE};
+use shoal_syntax::label::{BACKUP_KEEP, BACKUP_SCHEDULE, BACKUP_SERVICES_TO, ROUTE, SCHEDULE};
 
-use super::check::{problem, sentence, service_subject};
+use super::check::{problem, release_warning, sentence};
 use super::lost_hosts::lost_hosts;
-use crate::backups::warnings::for_ended_backups;
+use super::refused_visitors;
+use super::swarm::swarm_subject;
+use super::task_fixes::RENAME_VOLUME;
+use crate::backups::warnings::{for_ended_backups, shorter_retention, shorter_retention_in};
 use crate::explain::remedies::{one_replica, up_command};
 use crate::labels::routes::effective_routes;
 use crate::names::name_list;
@@ -22,8 +24,8 @@ use crate::predicates::update_state;
 use crate::reconcile::job::is_scaled_to_zero;
 use crate::releases::replaced_volumes::replaced_volumes;
 use crate::releases::route_guards::{describe_reverted_guards, missing_routes, reverted_guards};
-use crate::routes::{CertificateSource, Leaf, certificate_source};
 use crate::store::Tables;
+use crate::volumes::default_backups;
 
 /// Describes the removal of a service that had the last route of a probed host.
 pub(super) fn of_removal(tables: &Tables, removed: &Service, now: Timestamp) -> Option<Problem> {
@@ -49,7 +51,7 @@ pub(super) fn of_removal(tables: &Tables, removed: &Service, now: Timestamp) -> 
         ),
         None => "If that was a mistake, create the service again.".to_owned(),
     };
-    Some(warning(removed, now, &title, &cause, &fix))
+    Some(release_warning(removed, now, &title, &cause, &fix))
 }
 
 /// Describes an update that has ended a service's backups or schedule, or changed the guards of its routes. An update
@@ -61,8 +63,11 @@ pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now:
     }
     let lost = of_rolled_back_guards(tables, before, after, now)
         .or_else(|| of_backups_or_schedule(tables, &before.spec, after, now));
-    let restricted = replaced_spec(before, after).and_then(|earlier| of_restriction(earlier, after, now));
-    lost.into_iter().chain(restricted).collect()
+    let mut warnings = Vec::from_iter(lost);
+    if let Some(earlier) = replaced_spec(before, after) {
+        warnings.extend(refused_visitors::of_routes(tables, earlier, after, now));
+    }
+    warnings
 }
 
 /// Returns the spec that an update has replaced, once the update can no longer be rolled back automatically.
@@ -74,56 +79,6 @@ fn replaced_spec<'a>(before: &'a Service, after: &'a Service) -> Option<&'a Serv
         return (earlier.task != after.spec.task).then_some(earlier);
     }
     (before.spec.task == after.spec.task).then_some(&before.spec)
-}
-
-/// Returns the label that restricts a route, and what that does to the visitors.
-fn restriction(options: &RouteSpec) -> Option<(&'static str, &'static str)> {
-    if !options.allow.is_empty() {
-        Some((
-            ROUTE_ALLOW,
-            "Visitors from addresses that it does not list now get status 403.",
-        ))
-    } else if options.basic_auth.is_some() {
-        Some((ROUTE_BASIC_AUTH, "Visitors without a password now get status 401."))
-    } else {
-        None
-    }
-}
-
-/// Describes the first allow list or password of a route that was public. No rule can tell whether it refuses the right
-/// visitors.
-fn of_restriction(before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
-    let after = &service.spec;
-    if before.labels == after.labels {
-        return None;
-    }
-    let earlier = effective_routes(before);
-    let was_public = |route: &Route| {
-        let mut routes = earlier.with_options();
-        routes.any(|(old, options)| old.host == route.host && old.path == route.path && restriction(options).is_none())
-    };
-    let mut restricted = Vec::new();
-    let mut first = None;
-    for (route, options) in effective_routes(after).with_options() {
-        if let Some(found) = restriction(options)
-            && was_public(route)
-        {
-            restricted.push(route.to_string());
-            first.get_or_insert(found);
-        }
-    }
-    let (label, effect) = first?;
-    let title = format!("Service {} has restricted {}", after.name, name_list(restricted));
-    let cause = format!("A change has added the label {label}. {effect}");
-    let deploy = match after.stack() {
-        Some(_) => format!(", and run `{}` in the project's directory", up_command(after)),
-        None => " with shoal service update".to_owned(),
-    };
-    let fix = format!(
-        "If you meant that, nothing is needed. Otherwise correct or remove the label{deploy}. To restrict only a path, \
-         give it a route, and name it in the label, as in {label}@/admin."
-    );
-    Some(warning(service, now, &title, &cause, &fix))
 }
 
 /// Describes the guards of routes that the automatic rollback of an update has removed again.
@@ -138,7 +93,7 @@ fn of_rolled_back_guards(tables: &Tables, before: &Service, after: &Service, now
         after.spec.name
     );
     let fix = "Set those labels again in an update of their own, and then repair the change that has failed.";
-    Some(warning(after, now, &title, &sentence(&clause), fix))
+    Some(release_warning(after, now, &title, &sentence(&clause), fix))
 }
 
 /// Describes each service from which a finished release has taken a volume, a probed path, its backups or its schedule,
@@ -153,7 +108,7 @@ pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timest
             && let Some(before) = entry.before.as_deref()
         {
             warnings.extend(of_volumes(tables, revision, before, service, now));
-            warnings.extend(of_restriction(before, service, now));
+            warnings.extend(refused_visitors::of_routes(tables, before, service, now));
             warnings.extend(of_paths(tables, revision, before, service, now));
             warnings.extend(of_backups_or_schedule(tables, before, service, now));
         }
@@ -171,7 +126,7 @@ fn of_volumes(
     let name = &service.spec.name;
     let change = replaced_volumes(before, &service.spec).into_iter().next()?;
     let loses_volume = |from: &ServiceSpec, to: &ServiceSpec| !replaced_volumes(from, to).is_empty();
-    if is_repair(tables, revision, &service.spec, loses_volume) {
+    if is_repair(tables, revision, &service.spec, loses_volume) || follows_device(tables, revision, before, service) {
         return None;
     }
     let title = format!("Service {name} no longer has its earlier data");
@@ -184,7 +139,32 @@ fn of_volumes(
          because what the service writes until then is not added to the earlier data.",
         up_command(&service.spec)
     );
-    Some(warning(service, now, &title, &cause, &fix))
+    Some(release_warning(service, now, &title, &cause, &fix))
+}
+
+/// Returns whether the release has given another device or share to a service, as its alert advised. A volume must be
+/// renamed for that, and the data is on the device.
+fn follows_device(tables: &Tables, revision: &StackRevision, before: &ServiceSpec, service: &Service) -> bool {
+    let has_device = |mount: &Mount| match &mount.kind {
+        MountKind::Volume { options, .. } => options.driver_options.contains_key("device"),
+        _ => false,
+    };
+    let new_mounts = &service.spec.task.container.mounts;
+    let mut replaced = before
+        .task
+        .container
+        .mounts
+        .iter()
+        .filter(|old| !new_mounts.contains(old));
+    let has_only_new_devices =
+        replaced.all(|old| has_device(old) && new_mounts.iter().any(|new| new.target == old.target && has_device(new)));
+    let released_at = revision.meta.created_at;
+    let was_advised = tables.problem_records().any(|record| {
+        let problem = &record.problem;
+        let was_open = problem.since < released_at && record.end.is_none_or(|end| end.at >= released_at);
+        was_open && problem.fix.contains(RENAME_VOLUME) && problem.subject.service == service.spec.name
+    });
+    has_only_new_devices && was_advised
 }
 
 /// Describes a probed route that has gone while its host keeps others. `lost_hosts` reports the loss of a whole host.
@@ -210,7 +190,7 @@ fn of_paths(
         "If that was a mistake, correct the label {ROUTE}, and run `{}` in the project's directory.",
         up_command(&service.spec)
     );
-    Some(warning(service, now, &title, &cause, &fix))
+    Some(release_warning(service, now, &title, &cause, &fix))
 }
 
 fn lost_paths(tables: &Tables, before: &ServiceSpec, service: &Service) -> Vec<Route> {
@@ -273,13 +253,20 @@ fn of_backups_or_schedule(tables: &Tables, before: &ServiceSpec, service: &Servi
         let title = format!("Service {name} is no longer backed up");
         let cause = "A change of its labels has ended its backups. The earlier ones stay in their repository.";
         let fix = format!("If that was a mistake, {remedy}. Then check `shoal backup status`.");
-        return Some(warning(service, now, &title, cause, &fix));
+        return Some(release_warning(service, now, &title, cause, &fix));
+    }
+    if let Some([old, new]) = shorter_retention(tables, before, after) {
+        let title = format!("Service {name} now keeps fewer backups");
+        let cause =
+            format!("Its retention has changed from {old} to {new}. Its next scheduled backup removes the others.");
+        let fix = format!("If that was a mistake, undo the change of the label {BACKUP_KEEP} before that backup.");
+        return Some(release_warning(service, now, &title, &cause, &fix));
     }
     if after.labels.contains_key(SCHEDULE) && is_scaled_to_zero(after) && !is_scaled_to_zero(before) {
         let title = format!("Job {name} no longer runs");
         let cause = "It was scaled to 0, so its scheduled runs are skipped.";
         let fix = format!("To let it run again, {}.", one_replica(after));
-        return Some(warning(service, now, &title, cause, &fix));
+        return Some(release_warning(service, now, &title, cause, &fix));
     }
     if !before.labels.contains_key(SCHEDULE) || after.labels.contains_key(SCHEDULE) {
         return None;
@@ -291,45 +278,52 @@ fn of_backups_or_schedule(tables: &Tables, before: &ServiceSpec, service: &Servi
         format!("The label {SCHEDULE} was removed.")
     };
     let fix = "If that was a mistake, add the label again; a stack file needs it under deploy.labels.";
-    Some(warning(service, now, &title, &cause, fix))
+    Some(release_warning(service, now, &title, &cause, fix))
 }
 
-/// Describes a new content of a route's certificate that clients will not trust, although they could trust the old one.
-/// A new content is a new object, which takes over the name of `before`.
-pub(super) fn of_certificate(tables: &Tables, before: &SecretOrConfig, now: Timestamp) -> Option<Problem> {
-    let after = tables.secret_or_config_named(before.kind, &before.spec.name)?;
-    if before.spec.data == after.spec.data {
+/// Describes the end of the default backups, or a shorter retention in the swarm's labels.
+pub(super) fn of_cluster(tables: &Tables, before: &Cluster, now: Timestamp) -> Option<Problem> {
+    let after = tables.cluster()?;
+    // A `backup enable` that fails takes its labels back.
+    let has_backups = tables
+        .backup_record_of("", 0)
+        .is_some_and(|state| state.backup.is_some());
+    if before.spec.labels == after.spec.labels || !has_backups {
         return None;
     }
-    let is_served = |host: &&String| {
-        let source = certificate_source(tables, host);
-        matches!(source, Some(CertificateSource::Secret(Some(secret))) if secret.id == after.id)
-    };
-    let host = tables.routed_hosts().find(is_served)?;
-    let (service, ..) = tables
-        .host_services(host)
-        .find(|(_, routes, _)| routes.certificate(host).is_some())?;
-    let old = Leaf::without_key(before.spec.data.reveal()).ok()?;
-    let new = Leaf::without_key(after.spec.data.reveal()).ok()?;
-    if old.is_self_signed || !new.is_self_signed {
-        return None;
-    }
-    let name = &after.spec.name;
-    let title = format!("The new certificate in secret {name} is self-signed");
-    let cause = format!(
-        "The earlier one was from a CA. Browsers and most other clients now refuse {host}, and any other site that \
-         uses it."
-    );
-    let fix = format!(
-        "If that was a mistake, run `shoal secret update {name} FILE`, where FILE has the CA's chain and its key. If \
-         the secret comes from a project, correct its file there too."
-    );
-    Some(warning(service, now, &title, &cause, &fix))
-}
-
-fn warning(service: &Service, now: Timestamp, title: &str, cause: &str, fix: &str) -> Problem {
-    Problem {
+    let (title, cause, fix) =
+        if before.spec.labels.contains_key(BACKUP_SERVICES_TO) && !default_backups::is_enabled(tables) {
+            describe_disabled(before)
+        } else {
+            let [old, new] = shorter_retention_in(&before.spec.labels, &after.spec.labels)?;
+            (
+                "The swarm now keeps fewer backups",
+                format!("Its retention has changed from {old} to {new}. The next scheduled backups remove the others."),
+                format!(
+                    "If that was a mistake, run `shoal swarm update --backup-keep '{}'` before then.",
+                    before.spec.labels.get(BACKUP_KEEP).map_or("", String::as_str)
+                ),
+            )
+        };
+    Some(Problem {
         severity: Severity::Warning,
-        ..problem(Rule::Release, service_subject(service), now, title, cause, fix)
+        ..problem(Rule::Release, swarm_subject(tables), now, title, &cause, &fix)
+    })
+}
+
+/// Returns the title, the cause and the fix for the end of the default backups.
+fn describe_disabled(before: &Cluster) -> (&'static str, String, String) {
+    let title = "The swarm's default backups were turned off";
+    let cause =
+        "Only services with their own repository are still backed up. The earlier backups stay in their storage.";
+    let mut flags = String::new();
+    for (flag, key) in [("--schedule", BACKUP_SCHEDULE), ("--keep", BACKUP_KEEP)] {
+        let value = before.spec.labels.get(key).map_or("", String::as_str);
+        flags += &format!(" {flag} '{value}'");
     }
+    let fix = format!(
+        "If that was a mistake, or when the pause is over, run shoal backup enable LOCATION --output FILE{flags}, with \
+         the earlier location and recovery file. `shoal backup status` lists the data that has no backup."
+    );
+    (title, cause.to_owned(), fix)
 }

@@ -17,7 +17,7 @@ use crate::routes::{self, Leaf};
 use crate::store::Tables;
 use crate::volumes::lost;
 
-fn swarm_subject(tables: &Tables) -> ProblemSubject {
+pub(super) fn swarm_subject(tables: &Tables) -> ProblemSubject {
     let id = tables
         .cluster()
         .map(|cluster| cluster.id.to_string())

@@ -20,6 +20,9 @@ use crate::reconcile::scheduler::evaluate_filters;
 use crate::store::mounts::{data_paths, writes_local_data};
 use crate::store::{Slot, Tables};
 
+/// Part of the advice for a device with a new name. The event for a lost volume recognizes it.
+pub(super) const RENAME_VOLUME: &str = "rename the volume too";
+
 /// Returns the fix for a task that its node's state keeps from starting.
 pub(super) fn on_node(tables: &Tables, task: &Task) -> Option<String> {
     if task.status.state != TaskState::Rejected || may_quote_environment(task) {
@@ -124,7 +127,7 @@ fn for_failed_start(tables: &Tables, task: &Task) -> String {
     if container.mounts.iter().any(|mount| has_storage(&mount.kind)) {
         steps.push(format!(
             "If a volume cannot be mounted, make its server, disk or directory available to {node}. If a device or a \
-             share has a new name, correct the volume's options and rename the volume too, because a node keeps its \
+             share has a new name, correct the volume's options and {RENAME_VOLUME}, because a node keeps its \
              first options. Do not rename a plugin's volume, which would start empty."
         ));
     }

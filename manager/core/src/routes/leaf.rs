@@ -14,6 +14,9 @@ use x509_parser::time::ASN1Time;
 /// Every publicly trusted certificate has one of the CA/Browser Forum's policies, whose identifiers begin with this.
 const PUBLIC_POLICY_PREFIX: &str = "2.23.140.1.";
 
+/// Let's Encrypt marks the names of its staging CAs with this. Their certificates have the public policies too.
+const STAGING_MARK: &str = "(STAGING)";
+
 /// The first certificate of a chain.
 #[derive(Debug, Clone)]
 pub struct Leaf {
@@ -29,10 +32,22 @@ pub struct Leaf {
     pub(crate) lacks_intermediate: bool,
     /// The issuer's name in DER.
     issuer: Vec<u8>,
+    /// The name of the CA at which the chain ends, in DER.
+    root: Vec<u8>,
     /// The chain has the issuer's certificate, and that is no root.
     has_intermediate: bool,
     pub(crate) is_for_servers: bool,
-    pub(crate) is_self_signed: bool,
+    pub(crate) origin: Origin,
+}
+
+/// Who has issued a certificate, as far as it says so itself. Clients trust the later ones more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Origin {
+    SelfSigned,
+    /// A public CA's service for tests, which no client trusts.
+    StagingCa,
+    PrivateCa,
+    PublicCa,
 }
 
 impl Leaf {
@@ -69,6 +84,10 @@ impl Leaf {
                 has_intermediate |= other.issuer().as_raw() != other.subject().as_raw();
             }
         }
+        let last = chain.last().and_then(|last| parse_x509_certificate(last).ok());
+        let root = last
+            .map(|(_, last)| last.issuer().as_raw().to_vec())
+            .unwrap_or_default();
         let needs_issuer = is_public(&parsed) || chain.iter().any(|other| other != der);
         let lacks_intermediate = needs_issuer && issuer_not_after.is_none();
         let mut names = Vec::new();
@@ -91,9 +110,10 @@ impl Leaf {
             issuer_not_after,
             lacks_intermediate,
             issuer: parsed.issuer().as_raw().to_vec(),
+            root,
             has_intermediate,
             is_for_servers: is_for_servers(&parsed),
-            is_self_signed: is_issued_by(&parsed, &parsed),
+            origin: origin(&parsed),
         })
     }
 
@@ -126,6 +146,12 @@ impl Leaf {
     /// shows the need for it even if the CA is private.
     pub(crate) fn drops_intermediate_of(&self, earlier: &Self) -> bool {
         earlier.has_intermediate && self.issuer == earlier.issuer && self.issuer_not_after.is_none()
+    }
+
+    /// Returns whether both are from private CAs, and from different ones. Clients trust only those that they were given.
+    pub(crate) fn has_other_private_ca_than(&self, earlier: &Self) -> bool {
+        let are_private = self.origin == Origin::PrivateCa && earlier.origin == Origin::PrivateCa;
+        are_private && self.issuer != earlier.issuer && self.root != earlier.root
     }
 
     /// Returns whether the certificate of its issuer expires first.
@@ -182,6 +208,18 @@ fn is_for_servers(certificate: &X509Certificate<'_>) -> bool {
     match certificate.extended_key_usage() {
         Ok(Some(usage)) => usage.value.server_auth || usage.value.any,
         Ok(None) | Err(_) => true,
+    }
+}
+
+fn origin(certificate: &X509Certificate<'_>) -> Origin {
+    if is_issued_by(certificate, certificate) {
+        Origin::SelfSigned
+    } else if certificate.issuer().to_string().contains(STAGING_MARK) {
+        Origin::StagingCa
+    } else if is_public(certificate) {
+        Origin::PublicCa
+    } else {
+        Origin::PrivateCa
     }
 }
 

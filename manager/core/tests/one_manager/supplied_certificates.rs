@@ -311,3 +311,34 @@ fn only_a_self_signed_certificate_that_replaces_a_cas_is_announced() {
         assert_eq!(announced.count(), events);
     }
 }
+
+#[test]
+fn a_certificate_from_a_staging_ca_or_another_private_one_is_announced() {
+    let issued_by = |name: &str| {
+        let mut ca = CertificateParams::default();
+        ca.distinguished_name.push(DnType::CommonName, name);
+        let issuer = Issuer::new(ca, KeyPair::generate().unwrap());
+        let key = KeyPair::generate().unwrap();
+        let params = CertificateParams::new(["a.com".to_owned()]).unwrap();
+        params.signed_by(&key, &issuer).unwrap().pem() + &key.serialize_pem()
+    };
+    let mut host = TestHost::swarm();
+    host.open_with(NodeDescription {
+        format_version: FormatVersion::CURRENT,
+        ..description()
+    });
+    put(&mut host, "tls", &issued_by("R10")).unwrap();
+    create(&mut host, "web", "a.com:80 shoal.route.certificate=tls").unwrap();
+    for (issuer, events) in [
+        ("R10", 0),
+        ("(STAGING) Wannabe Watercress R11", 1),
+        ("R10", 1),
+        ("Other", 2),
+    ] {
+        put(&mut host, "tls", &issued_by(issuer)).unwrap();
+        host.input(Input::Tick);
+        let records = host.plane.tables().problem_records();
+        let announced = records.filter(|record| record.problem.title.starts_with("The new certificate"));
+        assert_eq!(announced.count(), events, "{issuer}");
+    }
+}

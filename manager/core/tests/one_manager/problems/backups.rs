@@ -656,6 +656,69 @@ fn the_end_of_a_service_s_backups_is_announced_with_the_label_to_remove() {
     assert!(events[0].problem.fix.contains(remedy), "{events:#?}");
 }
 
+#[test]
+fn a_shorter_retention_is_announced() {
+    let mut swarm = with_default_backups();
+    let stored = swarm.host.plane.tables().service_named("shop_db").unwrap().spec.clone();
+    for keep in ["30", "1"] {
+        swarm.release(labelled("backup.keep", keep, stored.clone()), false);
+        swarm.wait(10);
+    }
+    let mut events = swarm.records(true);
+    events.retain(|event| event.problem.severity == Severity::Warning);
+    assert_eq!(events.len(), 1, "{events:#?}");
+    assert!(
+        events[0].problem.cause.contains("from last=30 to last=1"),
+        "{events:#?}"
+    );
+}
+
+#[test]
+fn a_shorter_retention_of_the_swarm_is_announced() {
+    let mut swarm = with_first_backups();
+    let cluster = swarm.host.plane.tables().cluster().unwrap();
+    let mut spec = Box::new(cluster.spec.clone());
+    spec.labels.insert("shoal.backup.keep".to_owned(), "1".to_owned());
+    swarm.send(ControlRequest::UpdateCluster {
+        version: cluster.meta.version,
+        spec,
+        rotation: Rotation::default(),
+    });
+    swarm.wait(10);
+    let events = swarm.records(true);
+    assert_eq!(events.len(), 1, "{events:#?}");
+    assert!(events[0].problem.fix.contains("--backup-keep '7'`"), "{events:#?}");
+}
+
+fn with_first_backups() -> Swarm {
+    let mut swarm = with_default_backups();
+    for _ in 0..3 {
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    }
+    swarm
+}
+
+#[test]
+fn the_end_of_the_default_backups_is_announced() {
+    let mut swarm = with_first_backups();
+    let cluster = swarm.host.plane.tables().cluster().unwrap();
+    let mut spec = Box::new(cluster.spec.clone());
+    spec.labels.clear();
+    swarm.send(ControlRequest::UpdateCluster {
+        version: cluster.meta.version,
+        spec,
+        rotation: Rotation::default(),
+    });
+    swarm.wait(10);
+    let events = swarm.records(true);
+    assert_eq!(events.len(), 1, "{events:#?}");
+    assert_eq!(events[0].problem.severity, Severity::Warning);
+    assert!(
+        events[0].problem.fix.contains("--schedule '0 0 29 2 *' --keep '7'"),
+        "{events:#?}"
+    );
+}
+
 fn report_volume(swarm: &mut Swarm, is_present: bool) {
     let mut report = VolumeReport::default();
     if is_present {

@@ -6,7 +6,7 @@ use shoal_manager_core::{Input, second_writer_warning};
 use shoal_proto::model::{
     ActorKind, ControlReply, ControlRequest, HealthReport, Id, Mount, MountKind, NetworkAttachmentSpec, NetworkSpec,
     OneOff, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RevisionId, RevisionState, Rollback, Rule,
-    SecretOrConfigId, SecretOrConfigKind, ServiceSpec, StackSpecs,
+    SecretOrConfigId, SecretOrConfigKind, ServiceSpec, StackSpecs, VolumeOptions,
 };
 
 use super::advice::{edit_web, probed};
@@ -689,5 +689,44 @@ fn the_advice_to_undo_a_rotation_also_asks_to_correct_the_secret() {
         expect(&mut swarm, "This began after revision 2", "shoal stack rollback shop 1");
         let fix = &swarm.announced()[0].problem.fix;
         assert_eq!(fix.contains("new content of secret key"), is_rotated, "{fix}");
+    }
+}
+
+#[test]
+fn the_advice_to_restart_a_server_warns_if_it_has_no_volume() {
+    for has_volume in [false, true] {
+        let mut swarm = Swarm::new();
+        let mut cache = in_stack("shop", "redis", service("redis", 1));
+        if has_volume {
+            cache = with_volume(cache);
+        }
+        release_all(&mut swarm, vec![site("web:1"), cache]);
+        swarm.wait(1000);
+        swarm.fail_routes(&[SITE]);
+        swarm.wait(100);
+        let fix = &swarm.announced()[0].problem.fix;
+        assert!(fix.contains("`shoal service update --force shop_redis`"), "{fix}");
+        assert_eq!(fix.contains("loses any data"), !has_volume, "{fix}");
+    }
+}
+
+#[test]
+fn a_volume_that_is_renamed_for_its_new_device_is_no_loss_of_data() {
+    for (first_image, events) in [("error-device", 0), ("crash", 1), ("db", 1)] {
+        let mut swarm = Swarm::new();
+        for (image, device) in [(first_image, "sdb"), ("db", "sdc")] {
+            let mut options = VolumeOptions::default();
+            options
+                .driver_options
+                .insert("device".to_owned(), format!("/dev/{device}"));
+            let source = device.to_owned();
+            let mut spec = in_stack("shop", "db", service(image, 1));
+            spec.task.container.mounts = vec![Mount::new(MountKind::Volume { source, options }, "/data")];
+            swarm.release(spec, false);
+            swarm.wait(300);
+        }
+        let mut records = swarm.records(true);
+        records.retain(|record| record.problem.title.contains("its earlier data"));
+        assert_eq!(records.len(), events, "{first_image}");
     }
 }
