@@ -20,6 +20,7 @@ mod drill;
 mod first_backup;
 mod group;
 pub(crate) mod requests;
+mod retention_hold;
 pub(crate) mod risk;
 mod schedule;
 mod sharer_warnings;

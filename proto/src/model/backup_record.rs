@@ -57,13 +57,14 @@ pub struct BackupRecord {
     pub retention_hold: Option<RetentionHold>,
 }
 
-/// The time after a failed restore in which retention removes nothing. New backups have the data that the restore was
-/// to replace, and must not displace the one that the user wants.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The time after a failed restore in which retention removes no backups of its data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetentionHold {
     /// The first failure. Each further one moves only the end.
     pub since: Timestamp,
     pub until: Timestamp,
+    /// What the restore was to replace.
+    pub trees: Vec<Tree>,
 }
 
 /// The backups after the one that a restore took, up to its commit. They may hold the damage that it has undone.

@@ -436,9 +436,9 @@ fn a_second_restore_takes_the_backup_of_the_restored_data_and_not_the_one_that_w
 }
 
 /// Waits for the next scheduled backup, and returns the retention rules that its node gets.
-fn next_retention(swarm: &mut Swarm) -> Vec<String> {
+pub(super) fn next_retention(swarm: &mut Swarm, service: &str) -> Vec<String> {
     let rules = |swarm: &Swarm| {
-        let job = backup_record(swarm)?.job(Activity::Backup)?;
+        let job = swarm.tables()?.backup_record_of(service, 1)?.job(Activity::Backup)?;
         let assignments = backups::node_jobs(swarm.tables()?, job.node);
         Some(assignments.get(&job.id)?.repository.clone()?.keep)
     };
@@ -451,20 +451,20 @@ fn next_retention(swarm: &mut Swarm) -> Vec<String> {
 fn retention_removes_nothing_after_a_failed_restore_even_if_another_succeeds() {
     let mut swarm = start_with_schedule("* * * * *");
     swarm.update(|spec| spec.labels.extend(labelled(&[("shoal.backup.keep", "1")]).labels));
-    assert_eq!(next_retention(&mut swarm), ["last=1"]);
+    assert_eq!(next_retention(&mut swarm, "db"), ["last=1"]);
     let too_early = BackupAction::Restore {
         at: Some(Timestamp(1)),
         node: None,
     };
     assert_has(&perform(&mut swarm, too_early, Activity::Restore), "no such backup");
-    assert_eq!(next_retention(&mut swarm), ["within=100y"]);
-    assert_eq!(next_retention(&mut swarm), ["within=100y"]);
+    assert_eq!(next_retention(&mut swarm, "db"), ["within=100y"]);
+    assert_eq!(next_retention(&mut swarm, "db"), ["within=100y"]);
     assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored the backup");
     let warning = &backup_record(&swarm).unwrap().outcomes[&Activity::Restore]
         .details
         .warning;
     assert_has(warning, "later than the restore that failed");
-    assert_eq!(next_retention(&mut swarm), ["within=100y"]);
+    assert_eq!(next_retention(&mut swarm, "db"), ["within=100y"]);
 }
 
 fn backup_failures(swarm: &Swarm) -> u32 {

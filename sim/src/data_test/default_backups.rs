@@ -7,7 +7,9 @@ use shoal_proto::model::{
     Repository, SecretOrConfigKind, SecretOrConfigSpec, Sensitive, ServiceSpec, Timestamp,
 };
 
-use super::backups::{RESTORE, assert_has, backup_record, labelled, perform, seconds, settle};
+use super::backups::{
+    RESTORE, assert_has, backup_record, backup_request, labelled, next_retention, perform, seconds, settle,
+};
 use super::swarm::Swarm;
 use crate::network::HostId;
 
@@ -169,24 +171,30 @@ fn a_group_keeps_its_one_repository_when_it_grows() {
 }
 
 #[test]
-fn a_member_keeps_the_hold_of_retention_when_the_one_whose_restore_failed_is_removed() {
-    let home = ("shoal.home", "true");
-    let mut swarm = start(&[home, ("shoal.backup.keep", "1")]);
-    wait_until_protected(&mut swarm);
-    swarm.allows_overlap = true;
-    create(&mut swarm, "app", &[home, ("shoal.backup.keep", "2")]).unwrap();
-    swarm.run_for(seconds(5));
-    let too_early = BackupAction::Restore {
-        at: Some(Timestamp(1)),
-        node: None,
-    };
-    assert_has(&perform(&mut swarm, too_early, Activity::Restore), "no such backup");
-    swarm.run_for(seconds(15));
-    let reference = "db".to_owned();
-    swarm.request(ControlRequest::RemoveService { reference }).unwrap();
-    swarm.run_for(seconds(15));
-    let record = swarm.tables().unwrap().backup_record_of("app", 1).unwrap();
-    assert!(record.retention_hold.is_some(), "{record:?}");
+fn the_hold_of_retention_applies_to_a_group_after_the_restored_member_is_removed() {
+    for has_failed_before in [true, false] {
+        let home = ("shoal.home", "true");
+        let mut swarm = start(&[home, ("shoal.backup.keep", "1")]);
+        wait_until_protected(&mut swarm);
+        swarm.allows_overlap = true;
+        let labels = [home, ("shoal.backup.keep", "2"), ("shoal.backup.schedule", "* * * * *")];
+        create(&mut swarm, "app", &labels).unwrap();
+        swarm.run_for(seconds(5));
+        assert_eq!(next_retention(&mut swarm, "app"), ["last=2"]);
+        let too_early = BackupAction::Restore {
+            at: Some(Timestamp(1)),
+            node: None,
+        };
+        if has_failed_before {
+            assert_has(&perform(&mut swarm, too_early, Activity::Restore), "no such backup");
+        } else {
+            backup_request(&mut swarm, RESTORE).unwrap();
+        }
+        let reference = "db".to_owned();
+        swarm.request(ControlRequest::RemoveService { reference }).unwrap();
+        swarm.run_for(seconds(15));
+        assert_eq!(next_retention(&mut swarm, "app"), ["within=100y"]);
+    }
 }
 
 #[test]

@@ -12,15 +12,12 @@ use std::sync::Arc;
 
 use super::credentials;
 use super::drill;
+use super::retention_hold::{KEEP_ALL, held_since};
 use super::slot::users_of;
 use crate::store::Tables;
 use crate::volumes::backed_up::{BackedUpSlot, has_path};
 use crate::volumes::identity::required_identity;
 use crate::volumes::{default_backups, lost};
-
-/// A retention rule that keeps every backup. Without any rules, a node would not protect the last backup before a loss
-/// of data either.
-const KEEP_ALL: &str = "within=100y";
 
 /// Returns the issued jobs in which a node takes part, as performer or as receiver.
 #[must_use]
@@ -134,7 +131,7 @@ fn job_repository(tables: &Tables, record: &BackupRecord, job: &DataJob) -> Opti
     if is_old {
         repository.keep.clear();
     }
-    if record.retention_hold.is_some() && !repository.keep.is_empty() {
+    if !repository.keep.is_empty() && held_since(tables, record, &job.trees).is_some() {
         repository.keep = vec![KEEP_ALL.to_owned()];
     }
     Some(repository)

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, BackupRecord, BackupRecordId, DataJob, DataJobId, DataJobReports, DataJobSuccess, DataWork, Meta, NodeId,
-    RetentionHold, ServiceMode, SwitchStage, Timestamp, Tree,
+    ServiceMode, SwitchStage, Timestamp, Tree,
 };
 
 use super::draft::Draft;
@@ -200,7 +200,7 @@ fn advance_record(draft: &mut Draft<'_>, reports: &DataJobReports, wall: Timesta
     // This withdraws the jobs for a repository that the labels no longer name, before their results can count.
     schedule::follow_labels(draft);
     track_idleness(draft);
-    track_retention_hold(draft);
+    draft.record.retention_hold.take_if(|hold| hold.until <= draft.now);
     end_jobs(draft, reports, wall);
     // The switch comes first, because no regular snapshot or backup begins while one is in progress.
     switch::decide(draft);
@@ -223,20 +223,6 @@ fn track_idleness(draft: &mut Draft<'_>) {
     } else if can_store(draft.tables, FormatVersion::V17) {
         draft.record.idle_since.get_or_insert(draft.now);
     }
-}
-
-/// Ends the hold of retention when its time is over, and copies that of the other records with the same data. Their
-/// backups may be the only ones that can be read, and the record that has the hold may leave the group.
-fn track_retention_hold(draft: &mut Draft<'_>) {
-    let others = draft.slot.other_records(&draft.record);
-    let holds = others.iter().filter_map(|other| other.retention_hold);
-    draft.record.retention_hold = holds
-        .chain(draft.record.retention_hold)
-        .filter(|hold| draft.now < hold.until)
-        .reduce(|one, other| RetentionHold {
-            since: one.since.min(other.since),
-            until: one.until.max(other.until),
-        });
 }
 
 fn shorten(text: &mut String) {

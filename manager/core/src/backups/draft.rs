@@ -12,13 +12,13 @@ use shoal_backoff::Backoff;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Activity, ActivityOutcome, BackupRecord, BackupRecordId, DataJob, DataJobSuccess, DataWork, MovePhase, NodeId,
-    RecoveryPoint, RetentionHold, StagedCopy, Standby, SwitchCause, Timestamp, Tree,
+    RecoveryPoint, StagedCopy, Standby, SwitchCause, Timestamp, Tree,
 };
 
+use super::retention_hold;
 use super::risk::{RETENTION_WARNING, retention_refusal};
 use super::slot::lost_at;
 
-use crate::limits::RETENTION_HOLD;
 use crate::names::{truncate_middle, utc};
 use crate::plan::Step;
 use crate::random::Random;
@@ -281,10 +281,9 @@ impl<'a> Draft<'a> {
         if !can_store(self.tables, FormatVersion::V17) {
             return;
         }
-        let since = self.record.retention_hold.map_or(self.now, |hold| hold.since);
-        let until = self.now + RETENTION_HOLD;
-        self.record.retention_hold = Some(RetentionHold { since, until });
-        details.warn(&format!("retention removes no backups until {}", utc(until)));
+        let hold = retention_hold::after_failure(&self.record, self.now);
+        details.warn(&format!("retention removes no backups until {}", utc(hold.until)));
+        self.record.retention_hold = Some(hold);
     }
 
     /// Returns whether an activity is neither running nor waiting out its `backoff` after a failure.

@@ -21,6 +21,7 @@ use shoal_proto::model::{
 
 use super::draft::Draft;
 use super::first_backup;
+use super::retention_hold::held_since;
 use super::risk::age;
 use super::slot::{lost_at, unreachable_home, uses};
 use super::standby::check_fit;
@@ -634,13 +635,13 @@ fn await_publication(draft: &mut Draft<'_>, switch: &Switch) {
 
 /// Warns if a repeated restore has taken a backup that was made after the first attempt.
 fn made_after_failed_restore(draft: &Draft<'_>, switch: &Switch) -> Option<String> {
-    let hold = draft.record.retention_hold?;
-    let is_later = switch.cause == SwitchCause::Restore && switch.point.at > hold.since;
+    let failed_at = held_since(draft.tables, &draft.record, &switch.point.trees)?;
+    let is_later = switch.cause == SwitchCause::Restore && switch.point.at > failed_at;
     is_later.then(|| {
         format!(
             "this backup is later than the restore that failed at {}, so it may have the data that you meant to \
              replace: see shoal backup ls, and choose an earlier one with --at",
-            utc(hold.since)
+            utc(failed_at)
         )
     })
 }

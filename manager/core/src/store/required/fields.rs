@@ -137,7 +137,7 @@ checked_fields! {
         id, meta, service, slot, home, standby, lost_at, next_standby, repository, backup, scheduled_until, switch, jobs, outcomes,
         proof, idle_since, rejected, retention_hold
     }
-    RetentionHold { since, until }
+    RetentionHold { since, until, trees }
     RejectedBackups { after, until }
     User { id, meta, name, rights, serial, expires, oidc }
     ProblemRecord { id, meta, problem, end, announced }

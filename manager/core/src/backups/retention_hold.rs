@@ -1,0 +1,38 @@
+//! Holds retention after a restore has failed. New backups have the data that the restore was to replace, and must not
+//! displace the one that the user wants.
+//!
+//! Only the record whose restore has failed stores the hold. It applies to every backup of the same data, because
+//! another service's backups may be the only ones that can be read, and the first service may have been removed.
+
+use shoal_proto::model::{BackupRecord, RetentionHold, Timestamp, Tree};
+
+use crate::limits::RETENTION_HOLD;
+use crate::store::Tables;
+
+/// A retention rule that keeps every backup. Without any rules, a node would not protect the last backup before a loss
+/// of data either.
+pub(super) const KEEP_ALL: &str = "within=100y";
+
+/// Returns the record's new hold for a restore that fails now.
+pub(super) fn after_failure(record: &BackupRecord, now: Timestamp) -> RetentionHold {
+    let earlier = record.retention_hold.as_ref();
+    let trees = match &record.switch {
+        Some(switch) => switch.point.trees.clone(),
+        None => earlier.map(|hold| hold.trees.clone()).unwrap_or_default(),
+    };
+    RetentionHold {
+        since: earlier.map_or(now, |hold| hold.since),
+        until: now + RETENTION_HOLD,
+        trees,
+    }
+}
+
+/// Returns the time of the first failed restore that holds the retention of the record's backups of these trees.
+pub(super) fn held_since(tables: &Tables, record: &BackupRecord, trees: &[Tree]) -> Option<Timestamp> {
+    let holds = tables.backup_records().filter_map(|other| {
+        let hold = other.retention_hold.as_ref()?;
+        let has_same_data = other.service == record.service || hold.trees.iter().any(|tree| trees.contains(tree));
+        has_same_data.then_some(hold.since)
+    });
+    holds.min()
+}
