@@ -309,10 +309,14 @@ pub fn blocked_ports(ports: &[u16]) -> io::Result<BlockedPorts> {
         let found = verdicts(&nat_tables, (IpFamily::V4, (PortProtocol::Tcp, *port)));
         found.iter().any(diverts_all) && found.iter().all(|verdict| verdict.denied)
     };
+    let public_links = RouteChannel::open_without_retiring()?.default_route_links()?;
     let is_closed = |port: &u16| {
         let key = (PortProtocol::Tcp, *port);
         // A rule for all ports of certain sources is probably meant for the other nodes, and not for visitors.
-        let admits_clients = |rule: &FoundRule| rule.conditions.ports.is_some() && accepts_port(rule, key);
+        let admits_clients = |rule: &FoundRule| match rule.conditions.ports {
+            Some(_) => accepts_port(rule, key),
+            None => public_links.iter().any(|link| accepts_all_tcp_from(rule, link)),
+        };
         port_problem(&chains, &tables, key, admits_clients).is_some()
     };
     Ok(BlockedPorts {
@@ -364,6 +368,19 @@ fn accepts_port(rule: &FoundRule, (protocol, port): PortKey) -> bool {
         None => conditions.path.sources.is_some(),
     };
     rule.verdict == FoundVerdict::Accept && has_protocol && has_port
+}
+
+/// Returns whether a rule without ports accepts the new TCP connections of every client on an interface.
+fn accepts_all_tcp_from(rule: &FoundRule, link: &str) -> bool {
+    let conditions = &rule.conditions;
+    let has_tcp = conditions
+        .protocols
+        .as_ref()
+        .is_none_or(|protocols| protocols.contains(&PortProtocol::Tcp));
+    let has_all_clients = conditions.path.sources.is_none() && !conditions.unsupported && !conditions.never;
+    let has_all_addresses = conditions.family != Some(IpFamily::V6) && conditions.path.destination.is_none();
+    let has_link = conditions.path.link.as_deref() == Some(link);
+    rule.verdict == FoundVerdict::Accept && has_tcp && has_all_clients && has_all_addresses && has_link
 }
 
 /// The VXLAN ID of the ingress network, in Shoal and in Docker.

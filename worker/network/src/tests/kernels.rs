@@ -165,3 +165,26 @@ fn a_rule_in_another_table_does_not_open_a_port() {
     host.run_nft("insert rule inet filter input tcp dport { 80,443 } accept");
     assert!(closed().is_empty());
 }
+
+#[test]
+fn a_rule_for_the_whole_public_interface_opens_a_port() {
+    let fabric = Fabric::new(1);
+    let host = &fabric.hosts[0];
+    host.ip("route replace default via 192.168.77.200");
+    for (rule, closed) in [
+        ("iifname up0 accept", vec![]),
+        ("iifname tailscale0 accept", vec![80]),
+        ("iifname up0 ip saddr 10.0.0.0/8 accept", vec![80]),
+        ("iifname up0 ct state established accept", vec![80]),
+        ("iifname up0 meta l4proto udp accept", vec![80]),
+        ("iifname up0 meta nfproto ipv6 accept", vec![80]),
+        ("iifname up0 ip daddr 10.0.0.9 accept", vec![80]),
+    ] {
+        host.run_nft(&format!(
+            "table inet filter {{ chain input {{ type filter hook input priority 0; policy drop; {rule}; }}; }}"
+        ));
+        let found = within(&host.namespace, || crate::blocked_ports(&[80])).unwrap();
+        assert_eq!(found.closed, closed, "{rule}");
+        host.run_nft("delete table inet filter");
+    }
+}

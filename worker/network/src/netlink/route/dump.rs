@@ -165,6 +165,19 @@ impl RouteChannel {
         Ok(routes)
     }
 
+    /// Lists the interfaces of the host's IPv4 default routes.
+    pub(crate) fn default_route_links(&mut self) -> io::Result<Vec<String>> {
+        let mut wanted = RouteMessage::default();
+        wanted.header.address_family = AddressFamily::Inet;
+        let mut found = self.channel.dump(RouteNetlinkMessage::GetRoute(wanted))?;
+        found.retain(|message| route_destination(message).is_none());
+        let mut names = Vec::new();
+        for index in found.iter().flat_map(route_links) {
+            names.extend(self.link_by_index(index)?.map(|link| link.name));
+        }
+        Ok(names)
+    }
+
     /// Lists the IPv4 subnets of ingress networks, the only overlay networks that the host has routes to.
     pub(crate) fn mesh_subnets(&mut self) -> io::Result<Vec<Cidr>> {
         // The names of overlay bridges start with `so`.
