@@ -9,7 +9,10 @@ use shoal_proto::model::{
     Cluster, Problem, ProxySettings, Route, RouteSpec, Rule, SecretOrConfig, SecretOrConfigKind, Service, ServiceSpec,
     Severity, Timestamp,
 };
-use shoal_syntax::label::{ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_CORS_ORIGINS, ROUTE_REDIRECT_TO, ROUTE_STICKY};
+use shoal_syntax::human::byte_size;
+use shoal_syntax::label::{
+    ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_CORS_ORIGINS, ROUTE_MAX_BODY, ROUTE_REDIRECT_TO, ROUTE_STICKY,
+};
 use shoal_syntax::text;
 
 use super::check::{problem, release_warning};
@@ -30,6 +33,7 @@ pub(super) fn of_routes(tables: &Tables, before: &ServiceSpec, service: &Service
     }
     let mut warnings = Vec::from_iter(of_restriction(before, service, now));
     warnings.extend(of_origins(before, service, now));
+    warnings.extend(of_body_limit(before, service, now));
     warnings.extend(of_sessions(before, service, now));
     warnings.extend(of_redirect(tables, before, service, now));
     warnings
@@ -69,6 +73,30 @@ fn of_origins(before: &ServiceSpec, service: &Service, now: Timestamp) -> Option
             and_deploy(&service.spec)
         );
         return Some(release_warning(service, now, &title, cause, &fix));
+    }
+    None
+}
+
+/// Describes a new or lower limit on the size of a route's requests.
+fn of_body_limit(before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
+    let earlier = effective_routes(before);
+    for (route, options) in effective_routes(&service.spec).with_options() {
+        let Some(limit) = options.max_body else { continue };
+        let is_lowered = earlier.with_options().any(|(old, options)| {
+            old.to_string() == route.to_string() && options.max_body.is_none_or(|old_limit| old_limit > limit)
+        });
+        if !is_lowered {
+            continue;
+        }
+        let title = format!("{route} now refuses uploads of more than {}", byte_size(limit));
+        let cause = format!("A change has added or lowered the label {ROUTE_MAX_BODY}. Larger ones get status 413.");
+        let fix = format!(
+            "If you meant that, nothing is needed. Otherwise raise or remove the label{}. \
+             `shoal route logs --status 413 {}` shows the refused requests.",
+            and_deploy(&service.spec),
+            service.spec.name
+        );
+        return Some(release_warning(service, now, &title, &cause, &fix));
     }
     None
 }

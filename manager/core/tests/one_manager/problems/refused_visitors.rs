@@ -88,3 +88,14 @@ fn the_end_of_sticky_sessions_is_announced_if_there_are_several_tasks() {
         assert_eq!(warning_titles(&mut swarm).len(), expected, "{replicas}");
     }
 }
+
+#[test]
+fn only_a_lower_limit_on_uploads_is_announced() {
+    for (limit, expected) in [("100m", 0), ("10k", 1)] {
+        let mut swarm = Swarm::new();
+        let site = with_routes(&[SITE], service("web", 1));
+        swarm.create(labelled("route.max-body", "10m", site.clone()));
+        edit_web(&mut swarm, |spec| *spec = labelled("route.max-body", limit, site));
+        assert_eq!(warning_titles(&mut swarm).len(), expected, "{limit}");
+    }
+}
