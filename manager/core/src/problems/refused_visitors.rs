@@ -286,6 +286,7 @@ pub(super) fn of_ports(tables: &Tables, before: &Cluster, now: Timestamp) -> Opt
     let new = settings(tables);
     let mut changes = Vec::new();
     let mut flags = Vec::new();
+    let mut used_flags = Vec::new();
     for (flag, old, new) in [
         ("--proxy-http-port", old.http_port, new.http_port),
         ("--proxy-https-port", old.https_port, new.https_port),
@@ -293,23 +294,30 @@ pub(super) fn of_ports(tables: &Tables, before: &Cluster, now: Timestamp) -> Opt
         if old != new {
             changes.push(format!("from {old} to {new}"));
             flags.push(format!("{flag} {old}"));
+            used_flags.push(format!("{flag} {new}"));
         }
     }
-    if changes.is_empty() {
+    let title = "The swarm serves its routes on another port";
+    let earlier = tables.problem_records().filter(|record| record.problem.title == title);
+    let last = earlier.max_by_key(|record| record.problem.since);
+    let follows_advice = last.is_some_and(|last| last.problem.fix.contains(&update_command(&used_flags)));
+    if changes.is_empty() || follows_advice {
         return None;
     }
-    let title = "The swarm serves its routes on another port";
     let cause = format!(
         "It has changed {}. Connections to an earlier port are refused.",
         changes.join(" and ")
     );
     let fix = format!(
-        "If your visitors or your load balancer use the new port, nothing is needed. Otherwise run \
-         `shoal swarm update {}`.",
-        flags.join(" ")
+        "If your visitors or your load balancer use the new port, nothing is needed. Otherwise run {}.",
+        update_command(&flags)
     );
     Some(Problem {
         severity: Severity::Warning,
         ..problem(Rule::Release, swarm_subject(tables), now, title, &cause, &fix)
     })
+}
+
+fn update_command(flags: &[String]) -> String {
+    format!("`shoal swarm update {}`", flags.join(" "))
 }

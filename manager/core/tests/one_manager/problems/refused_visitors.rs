@@ -76,6 +76,8 @@ fn another_port_for_the_routes_is_announced() {
     assert_eq!(warning_titles(&mut swarm).len(), 1);
     let fix = &swarm.records(true)[0].problem.fix;
     assert!(fix.contains("`shoal swarm update --proxy-https-port 8443`"), "{fix}");
+    swarm.set_label("shoal.proxy.https-port", "8443").unwrap();
+    assert_eq!(warning_titles(&mut swarm).len(), 1, "the advised command is no news");
 }
 
 #[test]
