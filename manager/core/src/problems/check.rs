@@ -192,6 +192,10 @@ pub(super) enum SharedCause {
     Repair(String),
     Registry(String),
     SignIn(ServiceId),
+    /// A declared dependency with this name does not exist.
+    RemovedService(String),
+    /// Several services on the node may not open their files, as after a `chown` of all volumes.
+    FilePermissions(NodeId),
     Shutdown(NodeId),
     /// The node has run out of memory.
     HostMemory(NodeId),

@@ -173,11 +173,17 @@ pub(super) fn without_tasks(service: &Service) -> Option<(String, String)> {
     ))
 }
 
-/// Returns the cause and the fix if a service that `shoal.depends-on` needs to run does not exist.
-pub(super) fn removed_dependency(tables: &Tables, service: &Service) -> Option<(String, String)> {
+/// Returns the name of a service that `shoal.depends-on` needs to run, but that does not exist.
+pub(super) fn missing_dependency(tables: &Tables, service: &Service) -> Option<String> {
     let mut declared = service.spec.dependencies().ok()?.into_iter();
     let (name, _) = declared
         .find(|(name, condition)| *condition != Condition::Completed && tables.service_named(name).is_none())?;
+    Some(name)
+}
+
+/// Returns the cause and the fix for a [`missing_dependency`].
+pub(super) fn removed_dependency(tables: &Tables, service: &Service) -> Option<(String, String)> {
+    let name = missing_dependency(tables, service)?;
     let up = up_command(&service.spec);
     let fix = match service.spec.stack() {
         Some(_) => format!("Run `{up}` in the project's directory, or deploy the stack again, to create {name}."),

@@ -14,7 +14,7 @@ use super::error_remedies::with_remedy;
 use super::route_causes::{disk_suspects, likely_cause, short_timeout};
 use super::route_labels::removed_certificate;
 use super::route_start::failing_since;
-use super::shared_causes::{relate_to_overlay, repair};
+use super::shared_causes::{relate_to_overlay, relate_to_removal, repair};
 use super::sign_in::{sign_in_of, without_sign_in};
 use super::task_fixes::logs_command;
 use super::{excuses, lost_pages, nodes, pauses, probes, rate_limits, task_tls};
@@ -66,13 +66,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     let Some((service, ..)) = tables.host_services(host).find(|(_, spec, _)| has_url(&spec.routes)) else {
         return;
     };
-    let stack = service.spec.stack().map(str::to_owned);
-    let name = service.spec.name.clone();
-    check.subject = Some(ProblemSubject {
-        stack,
-        service: name,
-        ..subject(SubjectKind::Route, &url, url)
-    });
+    check.subject = Some(route_subject(service, url));
     let mut error_rate = highest_error_rate(check, url);
     let mut probe = probes::failing(check, service, url);
     // No probe is sent to a service without tasks, so the leader finds those outages itself.
@@ -134,6 +128,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     finding.cause = Some(Key::new(Subject::Service(service.id), AVAILABILITY));
     if !has_own_cause {
         finding.suspects = dependencies.suspects(service);
+        relate_to_removal(tables, finding, service);
     }
     for other in &dependencies.declared {
         finding.suspects.extend(route_suspects(tables, other));
@@ -162,6 +157,14 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         finding.problem.severity = Severity::Critical;
     } else if error_rate.is_some_and(|rate| rate.percent >= critical_percent(tables, url)) {
         finding.problem.severity = Severity::Critical;
+    }
+}
+
+fn route_subject(service: &Service, url: &str) -> ProblemSubject {
+    ProblemSubject {
+        stack: service.spec.stack().map(str::to_owned),
+        service: service.spec.name.clone(),
+        ..subject(SubjectKind::Route, &url, url)
     }
 }
 

@@ -157,6 +157,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
         && finding.shared.is_none()
     {
         shared_causes::relate_to_registry(finding, task);
+        shared_causes::relate_to_permissions(finding, task);
     }
     // If the service has run out of memory, that also explains why it is near its memory limit.
     let oom_problem = has_kills.then_some(Key::new(Subject::Service(id), AVAILABILITY));
@@ -493,6 +494,7 @@ impl AvailabilityRules<'_> {
         if let Some((cause, fix)) = self.absent_server(tables) {
             finding.add_likely_cause(&cause, &fix);
         }
+        shared_causes::relate_to_removal(tables, finding, self.service);
         if let Some(node) = self.slots.last_failed().and_then(|task| tables.node(task.node?))
             && let Some(suspect) = disks::suspect(tables, observed, node.id, &self.service.spec.task)
         {

@@ -4,14 +4,15 @@
 
 use std::net::IpAddr;
 
-use shoal_proto::model::{Availability, Node, NodeState, Rule, Service, Task, TaskState, Timestamp};
+use shoal_proto::model::{Availability, LoggedError, Node, NodeState, Rule, Service, Task, TaskState, Timestamp};
 
 use super::check::{AVAILABILITY, Finding, SharedCause, family};
+use super::dependencies::missing_dependency;
 use super::slots::may_quote_environment;
 use super::task_fixes::is_safe_to_paste;
 use crate::limits::{FIREWALL_PEERS_NAMED_MAX, ROUTE_RELEASE_SUSPECTED};
 use crate::names::display_name;
-use crate::predicates::{has_failed, is_live};
+use crate::predicates::{has_failed, is_live, last_logged_error};
 use crate::store::{Slot, Tables};
 
 /// The commands that undo a known change of a named object. A restart is only a guess.
@@ -66,6 +67,20 @@ fn failing_registry(error: &str) -> Option<&str> {
     let (before, _) = outages.into_iter().find_map(|outage| error.split_once(outage))?;
     let (start, registry) = before.rsplit_once(' ')?;
     start.ends_with("registry").then_some(registry)
+}
+
+/// Relates the service's failure to those of the other clients of a removed service.
+pub(super) fn relate_to_removal(tables: &Tables, finding: &mut Finding, service: &Service) {
+    if let Some(name) = missing_dependency(tables, service) {
+        finding.shared = Some(SharedCause::RemovedService(name));
+    }
+}
+
+/// Relates a task that may not open a file to the others on its node, unless a change of its own service is blamed.
+pub(super) fn relate_to_permissions(finding: &mut Finding, task: &Task) {
+    if last_logged_error(task) == Some(LoggedError::FilePermission) && repair(finding).is_none() {
+        finding.shared = task.node.map(SharedCause::FilePermissions);
+    }
 }
 
 /// Names the drain that has left this task without a node.

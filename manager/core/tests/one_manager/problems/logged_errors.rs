@@ -17,6 +17,8 @@ pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
         LoggedError::DamagedData
     } else if image == "logs-and-lacks-a-file" {
         LoggedError::MissingFile
+    } else if image == "logs-and-is-denied" {
+        LoggedError::FilePermission
     } else {
         LoggedError::OpenFiles
     };
@@ -269,4 +271,21 @@ fn a_release_that_lacks_a_file_names_the_volume_that_may_hide_it() {
     swarm.wait(200);
     let cause = &swarm.announced()[0].problem.cause;
     assert!(cause.contains("If that is in /data, the volume there hides"), "{cause}");
+}
+
+#[test]
+fn services_that_lose_access_to_their_files_on_one_node_give_one_message() {
+    let mut swarm = Swarm::new();
+    for stack in ["shop", "blog"] {
+        swarm.create(on_manager(in_stack(stack, "db", service("logs-and-is-denied", 1))));
+    }
+    swarm.wait(120);
+    swarm.assert_outage("keep exiting");
+    let records = swarm.records(false);
+    for name in ["shop_db", "blog_db"] {
+        assert!(
+            records.iter().any(|record| record.problem.subject.service == name),
+            "{records:#?}"
+        );
+    }
 }

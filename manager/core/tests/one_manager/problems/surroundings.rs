@@ -806,3 +806,20 @@ fn the_restart_of_a_cache_without_a_volume_names_the_job_that_may_fill_it() {
     let fix = &swarm.announced()[0].problem.fix;
     assert!(fix.contains("`shoal service update --force shop_warm`"), "{fix}");
 }
+
+#[test]
+fn the_sites_that_depend_on_a_removed_service_give_one_message() {
+    const ADMIN: &str = "http://admin.shop.test";
+    let mut swarm = Swarm::new();
+    swarm.create(in_stack("shop", "cache", service("redis", 1)));
+    for (name, url) in [("web", SITE), ("admin", ADMIN)] {
+        let site = with_routes(&[url], in_stack("shop", name, service(name, 1)));
+        swarm.create(labelled("depends-on", "shop_cache", site));
+    }
+    swarm.wait(1000);
+    let reference = "shop_cache".to_owned();
+    swarm.send(ControlRequest::RemoveService { reference });
+    swarm.fail_routes(&[SITE, ADMIN]);
+    swarm.wait(100);
+    swarm.assert_outage("shop_cache, which does not exist");
+}
