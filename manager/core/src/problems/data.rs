@@ -212,6 +212,23 @@ impl CopyProblem<'_> {
             Some(BackupFault::Failed | BackupFault::Lacking | BackupFault::Warned) | None => Severity::Critical,
         }
     }
+
+    /// Returns the end of the title.
+    fn state(&self, tables: &Tables) -> &'static str {
+        let has_lost_files = BackupFailure::of(self.record, self.activity) == Some(BackupFailure::LostFiles);
+        let left_out = BackedUpSlot::new(tables, self.record).left_out_of_group();
+        if self.fault == Some(BackupFault::Warned) {
+            "has succeeded with a warning"
+        } else if has_lost_files || (self.activity == Activity::Backup && is_damaged(self.record)) {
+            "is damaged"
+        } else if left_out.is_some_and(|gap| gap == self.description) {
+            "is incomplete"
+        } else if matches!(self.fault, Some(BackupFault::Failed | BackupFault::FailedEarly)) {
+            "has failed"
+        } else {
+            "is late or has failed"
+        }
+    }
 }
 
 /// Checks the backups and standby copies of a service, or with an empty name those of the swarm's own state. Besides a
@@ -341,6 +358,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     let tables = check.tables;
     let observed = check.observed;
     let severity = problem.severity();
+    let state = problem.state(tables);
     let CopyProblem {
         record,
         activity,
@@ -362,18 +380,9 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
         "standby copy"
     };
     let has_succeeded = fault == Some(BackupFault::Warned);
-    let failure = BackupFailure::of(record, activity);
-    let state = if has_succeeded {
-        "has succeeded with a warning"
-    } else if failure == Some(BackupFailure::LostFiles) || (activity == Activity::Backup && is_damaged(record)) {
-        "is damaged"
-    } else if slot.left_out_of_group().is_some_and(|gap| gap == description) {
-        "is incomplete"
-    } else {
-        "is late or has failed"
-    };
-    let title = format!("The {copy} of {owner} {state}");
     let has_failed = matches!(fault, Some(BackupFault::Failed | BackupFault::FailedEarly));
+    let failure = BackupFailure::of(record, activity);
+    let title = format!("The {copy} of {owner} {state}");
     let uses_default = slot.has_default_backups() || (service.is_empty() && default_backups::is_enabled(tables));
 
     let may_name_other_services = may_name_other_services(&slot, service);

@@ -15,7 +15,7 @@ use super::routes::wait_has;
 const HOSTILE: &str = "/<!channel> <@U024BE7LH> ``` @everyone <at>Ops</at> *now* [fix](https://evil.test) & \u{1f525}\r\nBcc: a@evil.test";
 
 const CRASH_LOOP: &str = "The tasks of service api cannot start";
-const FAILED_BACKUP: &str = "The backup of db.1 is late or has failed";
+const FAILED_BACKUP: &str = "The backup of db.1 has failed";
 const LOST_QUORUM: &str = "The swarm has no leader";
 const FAILING_CHANNEL: &str = "Messages to channel slack are not delivered";
 
