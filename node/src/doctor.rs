@@ -168,14 +168,19 @@ fn network(check: HostCheck) -> DoctorCheck {
 }
 
 fn restic() -> DoctorCheck {
-    if shoal_worker::has_restic() {
-        return ok("restic", "installed");
+    match Command::new("restic").arg("version").output() {
+        Ok(output) if output.status.success() => ok("restic", "installed"),
+        Err(error) if error.kind() == ErrorKind::NotFound => warning(
+            "restic",
+            "not installed, so this node cannot create or restore backups",
+            "install it, such as with apt install restic",
+        ),
+        Ok(_) | Err(_) => warning(
+            "restic",
+            "installed, but restic version fails, so this node cannot create or restore backups",
+            "install it again, such as with apt install --reinstall restic",
+        ),
     }
-    warning(
-        "restic",
-        "not installed, so this node cannot create or restore backups",
-        "install it, such as with apt install restic",
-    )
 }
 
 fn clock() -> DoctorCheck {

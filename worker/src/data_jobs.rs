@@ -35,7 +35,6 @@ pub use self::job::{ExportedState, SwarmState};
 use self::job::{Job, JobResources};
 pub use self::peer_service::list_backups_on;
 pub(crate) use self::restic::Restic;
-pub use self::restic::has_restic;
 pub use self::state_download::StateDownload;
 use crate::connection::{StepError, blocking};
 use crate::executor::{DataJobs, TaskContainers};

@@ -38,7 +38,7 @@ mod worker;
 
 pub use config::WorkerConfig;
 pub use confinement::{check_container, task_socket};
-pub use data_jobs::{BackupEntry, ExportedState, StateDownload, SwarmState, has_restic, list_backups_on};
+pub use data_jobs::{BackupEntry, ExportedState, StateDownload, SwarmState, list_backups_on};
 pub use error::WorkerError;
 pub use executor::process_problems;
 pub use history::History;

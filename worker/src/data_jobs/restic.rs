@@ -97,12 +97,6 @@ impl Drop for Process {
     }
 }
 
-#[must_use]
-pub fn has_restic() -> bool {
-    std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
-        .any(|directory| directory.join(PROGRAM).is_file())
-}
-
 impl Restic {
     /// Returns a restic command for this repository, with piped output.
     pub(super) fn command(&self, args: &[&str]) -> Command {
