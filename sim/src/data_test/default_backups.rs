@@ -170,16 +170,48 @@ fn a_group_keeps_its_one_repository_when_it_grows() {
     wait_until_protected(&mut swarm);
 }
 
+/// The second member is `app`, which is backed up every minute.
+fn start_group_with_two_repositories() -> Swarm {
+    let home = ("shoal.home", "true");
+    let mut swarm = start(&[home, ("shoal.backup.keep", "1")]);
+    wait_until_protected(&mut swarm);
+    swarm.allows_overlap = true;
+    let labels = [home, ("shoal.backup.keep", "2"), ("shoal.backup.schedule", "* * * * *")];
+    create(&mut swarm, "app", &labels).unwrap();
+    swarm.run_for(seconds(5));
+    swarm
+}
+
+#[test]
+fn a_restore_stops_the_retention_of_another_member_s_running_backup() {
+    let mut swarm = start_group_with_two_repositories();
+    for _ in 0..2 {
+        assert_eq!(next_retention(&mut swarm, "app"), ["last=2"]);
+    }
+    let running = |swarm: &Swarm| {
+        let record = swarm.tables().unwrap().backup_record_of("app", 1).unwrap();
+        record.job(Activity::Backup).map(|job| job.id)
+    };
+    let before = running(&swarm).unwrap();
+    let last_success = |swarm: &Swarm| {
+        swarm
+            .tables()
+            .unwrap()
+            .backup_record_of("app", 1)
+            .unwrap()
+            .backup
+            .clone()
+    };
+    let earlier = last_success(&swarm);
+    backup_request(&mut swarm, RESTORE).unwrap();
+    assert_ne!(running(&swarm), Some(before));
+    assert_eq!(last_success(&swarm), earlier);
+}
+
 #[test]
 fn the_hold_of_retention_applies_to_a_group_after_the_restored_member_is_removed() {
     for has_failed_before in [true, false] {
-        let home = ("shoal.home", "true");
-        let mut swarm = start(&[home, ("shoal.backup.keep", "1")]);
-        wait_until_protected(&mut swarm);
-        swarm.allows_overlap = true;
-        let labels = [home, ("shoal.backup.keep", "2"), ("shoal.backup.schedule", "* * * * *")];
-        create(&mut swarm, "app", &labels).unwrap();
-        swarm.run_for(seconds(5));
+        let mut swarm = start_group_with_two_repositories();
         assert_eq!(next_retention(&mut swarm, "app"), ["last=2"]);
         let too_early = BackupAction::Restore {
             at: Some(Timestamp(1)),

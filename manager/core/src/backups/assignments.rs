@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::credentials;
 use super::drill;
-use super::retention_hold::{KEEP_ALL, held_since};
+use super::retention_hold::{KEEP_ALL, is_held};
 use super::slot::users_of;
 use crate::store::Tables;
 use crate::volumes::backed_up::{BackedUpSlot, has_path};
@@ -131,7 +131,7 @@ fn job_repository(tables: &Tables, record: &BackupRecord, job: &DataJob) -> Opti
     if is_old {
         repository.keep.clear();
     }
-    if !repository.keep.is_empty() && held_since(tables, record, &job.trees).is_some() {
+    if !repository.keep.is_empty() && is_held(tables, record, &job.trees) {
         repository.keep = vec![KEEP_ALL.to_owned()];
     }
     Some(repository)

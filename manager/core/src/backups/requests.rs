@@ -11,13 +11,14 @@
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Activity, BackupAction, BackupRecord, ControlError, ControlErrorKind, ControlReply, DataJob, DataJobReports,
-    DataWork, Id, NodeId, RecoveryPoint, Switch, SwitchCause, SwitchStage, TaskState, Timestamp,
+    Activity, BackupAction, BackupRecord, BackupRecordId, ControlError, ControlErrorKind, ControlReply, DataJob,
+    DataJobReports, DataWork, Id, NodeId, RecoveryPoint, Switch, SwitchCause, SwitchStage, TaskState, Timestamp,
 };
 use shoal_syntax::label::{BACKUP_ENABLED, BACKUP_TO, STANDBY};
 
 use super::assignments::{enable_hint, repository};
 use super::draft::Draft;
+use super::retention_hold::is_restoring;
 use super::{drill, schedule, sharers, standby, switch, view};
 use crate::labels::backups::is_requested;
 use crate::limits::DATA_JOBS_MAX;
@@ -202,9 +203,35 @@ pub(crate) fn apply(
         steps.extend(draft.finish());
     }
     execute_all(pending, random, steps);
+    if let (BackupAction::Restore { .. }, [restored]) = (request, &ids[..]) {
+        stop_backups_of_same_data(pending, random, *restored);
+    }
     let records = ids.iter().filter_map(|id| pending.tables().backup_record(*id));
     let views = records.map(|record| view::view(pending.tables(), &DataJobReports::new(), record, pending.now()));
     Ok(ControlReply::BackupRecords(views.collect()))
+}
+
+/// Stops the scheduled backups that other services are making of the data that is being restored. Their nodes already
+/// have the rules of retention, and their repositories may be the only ones that can be read.
+fn stop_backups_of_same_data(pending: &mut PendingState, random: &mut Random, restored: BackupRecordId) {
+    let tables = pending.tables();
+    let Some(restored) = tables.backup_record(restored) else {
+        return;
+    };
+    let mut ids = Vec::new();
+    for other in tables.backup_records() {
+        let has_same_data = other.jobs.iter().any(|job| is_restoring(restored, &job.trees));
+        if has_same_data && other.id != restored.id && other.home == restored.home {
+            ids.push(other.id);
+        }
+    }
+    for id in ids {
+        if let Some(mut draft) = Draft::new(pending, random, id) {
+            stop_scheduled_backup(&mut draft);
+            let steps = draft.finish();
+            execute_all(pending, random, steps);
+        }
+    }
 }
 
 fn may_have_data(tables: &Tables, record: &BackupRecord) -> bool {

@@ -1,10 +1,10 @@
-//! Holds retention after a restore has failed. New backups have the data that the restore was to replace, and must not
-//! displace the one that the user wants.
+//! Holds retention while a restore runs, and after it has failed. New backups have the data that the restore is to
+//! replace, and must not displace the one that the user wants.
 //!
-//! Only the record whose restore has failed stores the hold. It applies to every backup of the same data, because
+//! Only the record whose restore has failed stores a hold. It applies to every backup of the same data, because
 //! another service's backups may be the only ones that can be read, and the first service may have been removed.
 
-use shoal_proto::model::{BackupRecord, RetentionHold, Timestamp, Tree};
+use shoal_proto::model::{BackupRecord, RetentionHold, SwitchCause, Timestamp, Tree};
 
 use crate::limits::RETENTION_HOLD;
 use crate::store::Tables;
@@ -31,8 +31,23 @@ pub(super) fn after_failure(record: &BackupRecord, now: Timestamp) -> RetentionH
 pub(super) fn held_since(tables: &Tables, record: &BackupRecord, trees: &[Tree]) -> Option<Timestamp> {
     let holds = tables.backup_records().filter_map(|other| {
         let hold = other.retention_hold.as_ref()?;
-        let has_same_data = other.service == record.service || hold.trees.iter().any(|tree| trees.contains(tree));
+        let has_same_data = other.service == record.service || overlap(&hold.trees, trees);
         has_same_data.then_some(hold.since)
     });
     holds.min()
+}
+
+/// Returns whether retention must spare the record's backups of these trees.
+pub(super) fn is_held(tables: &Tables, record: &BackupRecord, trees: &[Tree]) -> bool {
+    tables.backup_records().any(|other| is_restoring(other, trees)) || held_since(tables, record, trees).is_some()
+}
+
+/// Returns whether the record's restore is to replace one of these trees.
+pub(super) fn is_restoring(record: &BackupRecord, trees: &[Tree]) -> bool {
+    let Some(switch) = &record.switch else { return false };
+    switch.cause == SwitchCause::Restore && overlap(&switch.point.trees, trees)
+}
+
+fn overlap(trees: &[Tree], others: &[Tree]) -> bool {
+    trees.iter().any(|tree| others.contains(tree))
 }
