@@ -127,14 +127,14 @@ pub(super) async fn enable(mut args: EnableArgs, client: &Client) -> Result<(), 
         may_have_backups = check_location(client, &file).await?;
     }
     // A guessed retention could remove a location's backups at once. A new password opens none of them.
-    let lacks_retention = earlier
+    let knows_retention = remembered
         .as_ref()
-        .is_some_and(|earlier| remembered.is_none() || earlier.repository != file.repository);
-    let keeps_all = may_have_backups && lacks_retention && args.keep.is_none();
+        .is_some_and(|known| known.repository == file.repository);
+    let keeps_all = may_have_backups && earlier.is_some() && !knows_retention && args.keep.is_none();
     if keeps_all {
         args.keep = Some(String::new());
     } else if args.keep.is_none() {
-        args.keep.clone_from(&remembered);
+        args.keep = remembered.as_ref().map(|known| known.keep.clone());
     }
     if earlier.is_none() {
         keys::create_file(path, &file).map_err(Error::file("write", path))?;
@@ -157,8 +157,8 @@ pub(super) async fn enable(mut args: EnableArgs, client: &Client) -> Result<(), 
             );
             errors.extend(outdated.store_secret(client).await.err());
         }
-        if let Some(keep) = &remembered {
-            errors.extend(keys::remember_retention(client, keep).await.err());
+        if let Some(retention) = &remembered {
+            errors.extend(keys::remember_retention(client, retention).await.err());
         }
         note(&format!(
             "Keep {}, and run the command again with it after you have fixed the error.",
@@ -284,7 +284,11 @@ pub(super) async fn disable(client: &Client) -> Result<(), Error> {
     if !labels.contains_key(BACKUP_SERVICES_TO) {
         return print_line("Nothing has changed, because `shoal backup enable` is not in effect.");
     }
-    keys::remember_retention(client, labels.get(BACKUP_KEEP).map_or("", String::as_str)).await?;
+    let retention = keys::Retention {
+        keep: labels.get(BACKUP_KEEP).cloned().unwrap_or_default(),
+        repository: labels.get(BACKUP_TO).cloned().unwrap_or_default(),
+    };
+    keys::remember_retention(client, &retention).await?;
     keep_only_drills(&mut labels);
     set_labels(client, &labels).await?;
     print_line(

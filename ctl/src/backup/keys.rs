@@ -13,8 +13,9 @@ use shoal_console::streams::note;
 use shoal_fs::{Durability, sync_parent, write_atomic};
 use shoal_syntax::backup_keys::{MASTER_SECRET, PASSWORD, storage_variables};
 
-/// The label of the master secret with the retention from before `backup disable`.
-const RETENTION_LABEL: &str = "backup-keep";
+// The labels of the master secret that hold a `Retention`
+const KEEP_LABEL: &str = "backup-keep";
+const REPOSITORY_LABEL: &str = "backup-to";
 
 const FILE_MODE: u32 = 0o600;
 
@@ -112,13 +113,22 @@ pub(super) fn replace_file(path: &Path, content: &RecoveryFile) -> io::Result<()
     )
 }
 
+/// The retention from before `backup disable`.
+pub(super) struct Retention {
+    pub(super) keep: String,
+    /// The repository of the swarm's state to which it applied.
+    pub(super) repository: String,
+}
+
 /// Notes the swarm's retention on the master secret, because the swarm's labels cannot hold it while backups are off.
 /// Storing the keys again removes the note.
-pub(super) async fn remember_retention(client: &Client, keep: &str) -> Result<(), Error> {
+pub(super) async fn remember_retention(client: &Client, retention: &Retention) -> Result<(), Error> {
     let Some(mut secret) = fetch_master_secret(client).await? else {
         return Ok(());
     };
-    secret.spec.labels.insert(RETENTION_LABEL.to_owned(), keep.to_owned());
+    let labels = &mut secret.spec.labels;
+    labels.insert(KEEP_LABEL.to_owned(), retention.keep.clone());
+    labels.insert(REPOSITORY_LABEL.to_owned(), retention.repository.clone());
     // An update without data changes only the labels.
     client
         .post(
@@ -131,7 +141,11 @@ pub(super) async fn remember_retention(client: &Client, keep: &str) -> Result<()
         .await
 }
 
-pub(super) async fn remembered_retention(client: &Client) -> Result<Option<String>, Error> {
-    let secret = fetch_master_secret(client).await?;
-    Ok(secret.and_then(|mut secret| secret.spec.labels.remove(RETENTION_LABEL)))
+pub(super) async fn remembered_retention(client: &Client) -> Result<Option<Retention>, Error> {
+    let Some(secret) = fetch_master_secret(client).await? else {
+        return Ok(None);
+    };
+    let mut labels = secret.spec.labels;
+    let repository = labels.remove(REPOSITORY_LABEL).unwrap_or_default();
+    Ok(labels.remove(KEEP_LABEL).map(|keep| Retention { keep, repository }))
 }

@@ -417,7 +417,12 @@ fn one_command_protects_the_state_and_a_service_without_labels() {
     assert_has(&enable("relative", &file).expect_failure(), "use an absolute path");
     assert_has(enable(&base, &file).ok(), "keep: monthly=36");
     manager.shoal_line("backup disable").ok();
+    let copy = format!("{file}.copy");
+    fs::copy(&file, &copy).unwrap();
     assert_has(enable(&format!("{base}-typo"), &file).ok(), "keep: all");
+    manager.shoal_line("swarm update --backup-keep 1").ok();
+    manager.shoal_line("backup disable").ok();
+    assert_has(enable(&base, &copy).ok(), "keep: all");
     manager.shoal_line("backup disable").ok();
     // With new keys, this swarm is like another one.
     swarm.cli_ok("secret rm shoal.recovery-keys");
