@@ -21,6 +21,7 @@ mod first_backup;
 mod group;
 pub(crate) mod requests;
 mod retention_hold;
+mod retention_rules;
 pub(crate) mod risk;
 mod schedule;
 mod sharer_warnings;

@@ -6,6 +6,7 @@ use shoal_proto::model::{
 };
 use shoal_syntax::label::{BACKUP_COMMAND, BACKUP_ENABLED, BACKUP_KEEP, BACKUP_SCHEDULE};
 
+use super::retention_rules::keeps_fewer;
 use crate::labels::backups::{BackupSettings, MANUAL, Settings, StandbySettings, bind_source, without_adjustments};
 use crate::store::Tables;
 use crate::store::mounts::local_mounts;
@@ -111,8 +112,7 @@ pub(crate) fn shorter_retention_in(before: &Labels, after: &Labels) -> Option<[S
             rules.join(",")
         }
     };
-    (is_scheduled && old.to == new.to && keeps_fewer(&old.keep, &new.keep))
-        .then(|| [describe(&old.keep), describe(&new.keep)])
+    (is_scheduled && old.to == new.to && keeps_fewer(&old, &new)).then(|| [describe(&old.keep), describe(&new.keep)])
 }
 
 /// Adds the swarm's default backups. It makes no difference here which member of a group makes them.
@@ -208,37 +208,10 @@ fn weaker_backups(old: &BackupSettings, new: Option<&BackupSettings>) -> Vec<Str
     if old.command.is_some() && new.command.is_none() {
         losses.push(format!("no longer runs {BACKUP_COMMAND} before its backups"));
     }
-    if old.schedule.is_some() && keeps_fewer(&old.keep, &new.keep) {
+    if old.schedule.is_some() && keeps_fewer(old, new) {
         losses.push(format!("keeps fewer backups (see the label {BACKUP_KEEP})"));
     }
     losses
-}
-
-/// Returns whether the new rules of retention may remove a backup that the old ones keep. An empty list of rules keeps
-/// every backup.
-fn keeps_fewer(old: &[String], new: &[String]) -> bool {
-    if new.is_empty() {
-        return false;
-    }
-    if old.is_empty() {
-        return true;
-    }
-    let new_rules: Vec<_> = new.iter().filter_map(|rule| parse_keep_rule(rule)).collect();
-    let is_covered = |period: &str, amount: u32| {
-        new_rules
-            .iter()
-            .any(|&(new_period, new_amount)| new_period == period && new_amount >= amount)
-    };
-    let mut old_rules = old.iter().filter_map(|rule| parse_keep_rule(rule));
-    old_rules.any(|(period, amount)| !is_covered(period, amount))
-}
-
-/// Splits a rule of retention, `PERIOD=AMOUNT`. The amount is a count, or a duration such as `2d`, returned in hours.
-fn parse_keep_rule(rule: &str) -> Option<(&str, u32)> {
-    let (period, value) = rule.split_once('=')?;
-    let number: u32 = value.trim_end_matches(['h', 'd']).parse().ok()?;
-    let amount = if value.ends_with('d') { number * 24 } else { number };
-    Some((period, amount))
 }
 
 fn weaker_standby(old: StandbySettings, new: Option<StandbySettings>) -> Vec<String> {
