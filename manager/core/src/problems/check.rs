@@ -186,7 +186,7 @@ impl Suspect {
 }
 
 /// A cause without a problem of its own. Findings that have the same one and begin together give one message.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum SharedCause {
     /// The change that this command undoes.
     Repair(String),

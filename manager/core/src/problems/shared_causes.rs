@@ -24,6 +24,8 @@ const REPAIRS: [&str; 5] = [
     "shoal stack rollback ",
 ];
 
+const RESTART_OTHERS: &str = "If `shoal status` then lists other services that keep exiting, end their backoff with shoal service update --force.";
+
 pub(super) fn first_command(fix: &str) -> Option<&str> {
     fix.split('`').nth(1)
 }
@@ -73,6 +75,7 @@ fn failing_registry(error: &str) -> Option<&str> {
 pub(super) fn relate_to_removal(tables: &Tables, finding: &mut Finding, service: &Service) {
     if let Some(name) = missing_dependency(tables, service) {
         finding.shared = Some(SharedCause::RemovedService(name));
+        finding.add_texts("", RESTART_OTHERS);
     }
 }
 
@@ -80,6 +83,7 @@ pub(super) fn relate_to_removal(tables: &Tables, finding: &mut Finding, service:
 pub(super) fn relate_to_permissions(finding: &mut Finding, task: &Task) {
     if last_logged_error(task) == Some(LoggedError::FilePermission) && repair(finding).is_none() {
         finding.shared = task.node.map(SharedCause::FilePermissions);
+        finding.add_texts("", RESTART_OTHERS);
     }
 }
 

@@ -250,7 +250,7 @@ impl Tracker {
             finding.cause = culprit.map(|suspect| suspect.key);
         }
         if finding.shared.is_none() {
-            finding.shared = repair(&finding);
+            finding.shared = repair(&finding).or_else(|| self.earlier_shared_cause(&key, &finding));
         }
         if matches!(finding.shared, Some(SharedCause::BlockedPort(_))) {
             self.escalate_blocked_port(&key, &mut finding, now);
@@ -366,6 +366,15 @@ impl Tracker {
                 entry.counts_from = counts_from;
             }
         }
+    }
+
+    /// A crash loop keeps its shared cause after the repair, because its task may wait minutes for the next restart.
+    fn earlier_shared_cause(&self, key: &Key, finding: &Finding) -> Option<SharedCause> {
+        let known = self.entries.get(key)?;
+        if finding.problem.rule != Rule::CrashLoop || known.cleared.is_some() {
+            return None;
+        }
+        known.finding.shared.clone()
     }
 
     /// Returns the problem whose message stands for those with the finding's shared cause.

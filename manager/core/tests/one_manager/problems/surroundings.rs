@@ -823,3 +823,22 @@ fn the_sites_that_depend_on_a_removed_service_give_one_message() {
     swarm.wait(100);
     swarm.assert_outage("shop_cache, which does not exist");
 }
+
+#[test]
+fn the_return_of_a_removed_service_is_no_news_for_clients_in_their_backoff() {
+    let mut swarm = Swarm::new();
+    swarm.create(in_stack("shop", "cache", service("redis", 1)));
+    for name in ["mail", "export"] {
+        let client = in_stack("shop", name, service("client", 1));
+        swarm.create(labelled("depends-on", "shop_cache", client));
+    }
+    swarm.wait(1000);
+    let reference = "shop_cache".to_owned();
+    swarm.send(ControlRequest::RemoveService { reference });
+    swarm.crashing_image = Some("client");
+    swarm.wait(200);
+    swarm.assert_outage("shop_cache, which does not exist");
+    swarm.create(in_stack("shop", "cache", service("redis", 1)));
+    swarm.wait(60);
+    swarm.assert_outage("keep exiting");
+}
