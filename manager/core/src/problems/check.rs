@@ -212,6 +212,8 @@ pub(super) enum SharedCause {
     ClosedRoutePorts(Vec<u16>),
     /// The swarm requires the PROXY header, but its load balancer sends none.
     MissingProxyHeader,
+    /// The program restic does not run on the node.
+    BrokenRestic(NodeId),
     /// The swarm's default backups fail in this way.
     DefaultBackups(BackupFailure),
 }
@@ -251,7 +253,8 @@ impl Finding {
     /// Appends a sentence each to the cause and the fix.
     pub(super) fn add_texts(&mut self, cause: &str, fix: &str) {
         // A cause that quotes an error may lack its full stop.
-        if !cause.is_empty() && self.problem.cause.ends_with(char::is_alphanumeric) {
+        let text = self.problem.cause.trim_end_matches(')');
+        if !cause.is_empty() && text.ends_with(char::is_alphanumeric) {
             self.problem.cause.push('.');
         }
         self.problem.cause = one_line(&format!("{} {cause}", self.problem.cause), PROBLEM_TEXT_BYTES);

@@ -441,12 +441,18 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     );
     if uses_default && has_failed && !is_own_failure {
         finding.shared = failure.map(SharedCause::DefaultBackups);
+    } else if is_restic_broken(&cause) {
+        finding.shared = record.home.map(SharedCause::BrokenRestic);
     }
     if !has_succeeded && !is_data_missing {
         finding
             .suspects
             .extend(disk_suspects(&slot, observed, record, activity));
     }
+}
+
+fn is_restic_broken(cause: &str) -> bool {
+    RESTIC_CRASHES.iter().any(|words| cause.contains(words))
 }
 
 /// Returns the problems of the disks that may have made the activity fail.
@@ -484,7 +490,7 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
         (TRUST_CA.to_owned(), "Then")
     } else if cause.contains(EXPIRED_CERTIFICATE) {
         (RENEW_CERTIFICATE.to_owned(), "Then")
-    } else if RESTIC_CRASHES.iter().any(|words| cause.contains(words)) {
+    } else if is_restic_broken(cause) {
         (REINSTALL_RESTIC.to_owned(), "Then")
     } else if cause.contains(WRONG_PASSWORD) {
         (MATCH_PASSWORD.to_owned(), "Then")
