@@ -43,8 +43,8 @@ const FOR_CONNECTION_REFUSED: &str =
     "check the host and the port that the log shows, and that the server there runs and listens on 0.0.0.0";
 const FOR_CERTIFICATE: &str =
     "renew that server's certificate, or add its CA to the image; also check the node's clock";
-const FOR_LOGIN: &str = "make the service's password match the database's; a database keeps its first password until \
-    ALTER USER changes it, whatever its variables say";
+const FOR_LOGIN: &str = "make the service's password match the database's; PostgreSQL and MySQL keep their first \
+    password until ALTER USER changes it, whatever their variables say";
 const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the expiry for the user that the log names: \
     ALTER ROLE NAME VALID UNTIL 'infinity' in PostgreSQL, or ALTER USER with a new password in MySQL";
 const FOR_ACCESS_RULE: &str =

@@ -275,6 +275,9 @@ fn describe_failed_service(tables: &Tables, revision: &StackRevision, failure: &
     {
         cause = format!("{cause} Its release: {}.", changes(before, after));
     }
+    if entry.is_none() {
+        cause += &list_changes(tables, revision);
+    }
     // The revert removes a service that the release has created.
     let logs = match (tables.service_named(name), failure.task) {
         // The service's own log would bury the step's lines among those of its running tasks.
@@ -315,9 +318,9 @@ fn describe_failed_service(tables: &Tables, revision: &StackRevision, failure: &
     (cause, fix)
 }
 
-/// Returns the cause and the fix for a release that the probe of `site` has failed. Any of its changes may be to blame.
-fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, finding: &str) -> (String, String) {
-    let mut cause = format!("A site failed after it: {finding}.");
+/// Returns a sentence for each service that the revision has changed. Each begins with a space.
+fn list_changes(tables: &Tables, revision: &StackRevision) -> String {
+    let mut list = String::new();
     for entry in tables.entries_of(revision.id).iter().take(CHANGES_NAMED_MAX) {
         let change = match (&entry.before, &entry.after) {
             (Some(before), Some(after)) if serves_differently(before, after) => {
@@ -328,8 +331,14 @@ fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, f
             // A service is removed only once the release has succeeded, but one that is replaced stops earlier.
             (_, None) => "dropped from the project".to_owned(),
         };
-        cause += &format!(" {}: {change}.", entry.name);
+        list += &format!(" {}: {change}.", entry.name);
     }
+    list
+}
+
+/// Returns the cause and the fix for a release that the probe of `site` has failed. Any of its changes may be to blame.
+fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, finding: &str) -> (String, String) {
+    let mut cause = format!("A site failed after it: {finding}.{}", list_changes(tables, revision));
     if let Some(loss) = revision.failure.as_ref().and_then(lost_node_of) {
         cause += &format!(" The release may not be the cause: {loss}.");
         let fix =

@@ -630,11 +630,13 @@ impl AvailabilityRules<'_> {
         let has_recovered = self.slots.has_steady_task
             && self.slots.blocked.is_empty()
             && self.dependencies.has_returned_since(check, last_exit);
+        // `last_exit` is the present while a task waits for its restart, even if a revert has removed the cause.
+        let last_failure = self.slots.last_failed().map_or(last_exit, |task| task.status.timestamp);
         let has_enough_exits = |slots: &Slots<'_>| slots.exits >= CRASH_LOOP_EXITS && slots.slot_exits > 1;
         let is_looping = has_enough_exits(&self.slots)
             && !has_recovered
             && is_recent(check, last_exit)
-            && !releases::has_passed_atomic_release(check.tables, self.service, last_exit);
+            && !releases::has_passed_atomic_release(check.tables, self.service, last_failure);
         if !is_looping {
             return false;
         }

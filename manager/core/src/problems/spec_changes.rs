@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use shoal_proto::model::{SecretOrConfigRef, ServiceSpec};
 use shoal_syntax::human::byte_size;
-use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE};
+use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE, SCHEDULE};
 
 use crate::limits::CHANGES_NAMED_MAX;
 use crate::named_hosts::{has_only_internal_networks, networks};
@@ -144,6 +144,7 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
         ),
         ("restart policy", before.task.restart != after.task.restart),
         ("probe", before.labels.get(ROUTE_PROBE) != after.labels.get(ROUTE_PROBE)),
+        ("schedule", before.labels.get(SCHEDULE) != after.labels.get(SCHEDULE)),
         ("logging", before.task.log_driver != after.task.log_driver),
     ];
     for (name, differs) in shown_by_name {
