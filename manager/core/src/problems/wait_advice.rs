@@ -14,6 +14,9 @@ use crate::store::Tables;
 
 const POSTGRES_PORT: u16 = 5432;
 
+/// The default port of php-fpm, which serves only as many requests at once as it has workers.
+const FASTCGI_PORT: u16 = 9000;
+
 /// The state of a failing site's tasks, from the nodes' reports.
 pub(super) enum Activity {
     /// The site, or a server for which it waits, is paused. The texts are the cause and the fix.
@@ -66,7 +69,8 @@ pub(super) fn activity(
             let mut fixes = vec![fix];
             if last.wait().is_none() {
                 causes.extend(describe_server(&name, load));
-                if load == TaskLoad::Busy {
+                let is_fastcgi = |link: &Link<'_>| matches!(link.wait(), Some(PeerWait::Answer(address)) if address.port() == FASTCGI_PORT);
+                if load == TaskLoad::Busy || links.iter().any(is_fastcgi) {
                     fixes.push(for_one_client(site, url));
                 }
             }
@@ -90,7 +94,7 @@ fn describe_server(task: &str, load: TaskLoad) -> Option<String> {
             "Task {task} is busy, as with a slow query or too many requests."
         )),
         TaskLoad::Idle => Some(format!(
-            "Task {task} is idle, so it hangs, or waits for a lock, a replica or its disk."
+            "Task {task} is idle, so it hangs, or all of its workers wait, as for a lock, a replica or its disk."
         )),
         TaskLoad::Moderate | TaskLoad::Paused => None,
     }
@@ -166,6 +170,13 @@ fn for_slow_server(server: &Service, port: u16) -> String {
     let name = &server.spec.name;
     let restart = server_restart(&server.spec);
     let network = "If it has no waiting work, the network may lose packets, which `shoal doctor` on its node shows.";
+    if port == FASTCGI_PORT {
+        return format!(
+            "If it is php-fpm, slow pages may keep all of its workers busy; `shoal service logs --since 1h {name}` then \
+             has a warning about pm.max_children. Find those pages and their clients with `shoal route logs`, and \
+             repair or block them, or raise that setting. If it hangs, restart it with {restart}."
+        );
+    }
     if port != POSTGRES_PORT {
         return format!(
             "{} may show what it is doing. {network} If it hangs, restart it with {restart}.",
