@@ -21,7 +21,9 @@ use super::rollbacks::{
 };
 use super::route_labels::set_option;
 use super::route_start::{Start, first_reported};
-use super::route_symptoms::{for_busy_site, for_slowness, for_symptom, label_advice, live_nodes, mounted_files};
+use super::route_symptoms::{
+    files_in_volume, for_busy_site, for_slowness, for_symptom, label_advice, live_nodes, mounted_files,
+};
 use super::server_changes::{
     ambiguous_server, competing_client, failed_job, readdressed_server, recreated_server, restarted_server,
 };
@@ -245,6 +247,7 @@ fn missing_files(check: &Check<'_>, service: &Service, status: u16, onset: Times
         .or_else(|| logged_cause(check, service, &[], Some(onset)).map(|logged| (logged.cause, logged.fix)))
         .or_else(|| mounted_files(check.tables, service, status))
         .or_else(|| replaced_container(check.tables, service, onset))
+        .or_else(|| files_in_volume(check.tables, service))
 }
 
 /// Adds the general advice for the kind of failure, and names a sign-in service that may be at fault.

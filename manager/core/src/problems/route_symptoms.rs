@@ -19,13 +19,17 @@ use crate::names::node_name;
 use crate::predicates::is_live;
 use crate::routes::named_service;
 use crate::store::Tables;
-use crate::store::mounts::file_paths;
+use crate::store::mounts::{file_paths, local_mounts};
 use crate::volumes::advice::for_damaged_files;
 
 /// The highest value that `shoal.route.probe-slow` accepts.
 const PROBE_SLOW_SECONDS_MAX: u64 = 300;
 
 const FORBIDDEN: u16 = 403;
+const UNAVAILABLE: u16 = 503;
+
+const END_MAINTENANCE_MODE: &str = "Open the site, because a program also gives status 503 in its own maintenance mode, \
+    which an interrupted update can leave on. End that as its manual says, as by deleting WordPress's file .maintenance.";
 
 /// Returns the advice for a fault that a restart of the site would not repair.
 pub(super) fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault) -> Option<String> {
@@ -113,6 +117,21 @@ pub(super) fn mounted_files(tables: &Tables, service: &Service, status: u16) -> 
     if status == FORBIDDEN {
         cause += " Or its user lacks the permission to read them.";
         fix += " Also check the owners and modes of the files and of their directories.";
+    }
+    Some((cause, fix))
+}
+
+/// Like [`mounted_files`], for a site that may serve files from a volume.
+pub(super) fn files_in_volume(tables: &Tables, service: &Service) -> Option<(String, String)> {
+    let is_plain = |path: &str| is_safe_to_paste(path) && !path.contains(' ');
+    let mount = local_mounts(&service.spec.task).find(|mount| is_plain(mount.target))?;
+    let name = &service.spec.name;
+    let target = mount.target;
+    let cause = format!("Files or links may be missing from its volume at {target}, which a restart leaves as it is.");
+    let mut fix =
+        format!("Check them with `shoal service exec {name} ls -lL {target}`, and put back any that are gone.");
+    if let Some(restore) = for_damaged_files(tables, name, 1, None) {
+        fix = format!("{fix} {}", sentence(&restore));
     }
     Some((cause, fix))
 }
@@ -223,13 +242,17 @@ fn unexplained(service: &Service, needed: &[&Service], fault: Option<ProbeFault>
     );
     let mut causes = Vec::new();
     let mut fixes = match fault {
-        Some(ProbeFault::Status(_)) => {
+        Some(ProbeFault::Status(status)) => {
             causes.push("The program itself answers with that error.".to_owned());
             let reset = format!(
                 "If the task has lost a connection or its own files, {} replaces it.",
                 remedies::fresh_container(&service.spec)
             );
-            vec![read, reset]
+            if status == UNAVAILABLE {
+                vec![END_MAINTENANCE_MODE.to_owned(), read, reset]
+            } else {
+                vec![read, reset]
+            }
         }
         Some(ProbeFault::Timeout | ProbeFault::Slow) => {
             if fault == Some(ProbeFault::Timeout) {
