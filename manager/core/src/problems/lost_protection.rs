@@ -9,7 +9,7 @@ use shoal_proto::model::{
     Cluster, Mount, MountKind, Problem, RevisionOrigin, RevisionState, Route, Rule, Service, ServiceSpec, Severity,
     StackRevision, Timestamp, UpdateState,
 };
-use shoal_syntax::label::{BACKUP_KEEP, BACKUP_SCHEDULE, BACKUP_SERVICES_TO, ROUTE, SCHEDULE};
+use shoal_syntax::label::{BACKUP_KEEP, BACKUP_SCHEDULE, BACKUP_SERVICES_TO, ROUTE, SCHEDULE, STOPPED};
 
 use super::check::{problem, release_warning, sentence};
 use super::lost_hosts::lost_hosts;
@@ -265,7 +265,11 @@ fn of_backups_or_schedule(tables: &Tables, before: &ServiceSpec, service: &Servi
     if after.labels.contains_key(SCHEDULE) && is_scaled_to_zero(after) && !is_scaled_to_zero(before) {
         let title = format!("Job {name} no longer runs");
         let cause = "It was scaled to 0, so its scheduled runs are skipped.";
-        let fix = format!("To let it run again, {}.", one_replica(after));
+        let fix = format!(
+            "To let it run again, {}. A run in progress continues; `shoal service update --label-add {STOPPED}=true \
+             {name}` ends it.",
+            one_replica(after)
+        );
         return Some(release_warning(service, now, &title, cause, &fix));
     }
     if !before.labels.contains_key(SCHEDULE) || after.labels.contains_key(SCHEDULE) {

@@ -121,22 +121,9 @@ fn predecessor_with_files<'a>(tables: &'a Tables, task: &Task) -> Option<&'a Tas
 /// Returns the cause and the fix if a job of the stack that writes to one of the site's volumes or host paths has run
 /// shortly before `since`.
 pub(super) fn job_on_same_files(tables: &Tables, site: &Service, since: Timestamp) -> Option<(String, String)> {
-    let sources = |service: &Service| -> Vec<String> {
-        let task = &service.spec.task;
-        written_volumes(task)
-            .chain(data_paths(task))
-            .map(str::to_owned)
-            .collect()
-    };
-    let of_site = sources(site);
-    for job in tables.stack_services(site.spec.stack()?) {
-        if !job.spec.mode.is_job() || job.spec.is_one_off() {
-            continue;
-        }
-        let shared = sources(job).into_iter().find(|source| of_site.contains(source));
+    for (job, shared) in jobs_on_same_files(tables, site) {
         let starts = tables.service_tasks(job.id).map(|task| task.meta.created_at);
-        let last_start = starts.filter(|at| is_shortly_before(*at, since)).max();
-        let Some((shared, at)) = shared.zip(last_start) else {
+        let Some(at) = starts.filter(|at| is_shortly_before(*at, since)).max() else {
             continue;
         };
         let name = &job.spec.name;
@@ -151,6 +138,44 @@ pub(super) fn job_on_same_files(tables: &Tables, site: &Service, since: Timestam
         return Some((cause, fix));
     }
     None
+}
+
+/// Returns the cause and the fix if a job is running on the files of a site that finds its database locked.
+pub(super) fn job_with_lock(tables: &Tables, site: &Service) -> Option<(String, String)> {
+    let is_running = |job: &Service| {
+        let mut tasks = tables.service_tasks(job.id);
+        tasks.any(|task| task.status.state == TaskState::Running)
+    };
+    let (job, shared) = jobs_on_same_files(tables, site)
+        .into_iter()
+        .find(|(job, _)| is_running(job))?;
+    let name = &job.spec.name;
+    let cause = format!("Job {name} is running, and also writes to {shared}.");
+    let fix = format!(
+        "If it holds the lock and cannot be left to finish, end it with `shoal service update --label-add \
+         {STOPPED}=true {name}`. It runs again once you remove that label."
+    );
+    Some((cause, fix))
+}
+
+/// Returns the jobs of the site's stack that write to one of its volumes or host paths, each with the first of those.
+fn jobs_on_same_files<'a>(tables: &'a Tables, site: &'a Service) -> Vec<(&'a Service, &'a str)> {
+    let sources = |service: &'a Service| written_volumes(&service.spec.task).chain(data_paths(&service.spec.task));
+    let mut jobs = Vec::new();
+    for job in site
+        .spec
+        .stack()
+        .into_iter()
+        .flat_map(|stack| tables.stack_services(stack))
+    {
+        if job.spec.mode.is_job()
+            && !job.spec.is_one_off()
+            && let Some(shared) = sources(job).find(|source| sources(site).any(|own| own == *source))
+        {
+            jobs.push((&**job, shared));
+        }
+    }
+    jobs
 }
 
 /// A restart gives a service whose image is not pinned whatever its tag names by then.

@@ -12,7 +12,9 @@ use super::dependencies::{
     Dependencies, needed_in_stack, removed_dependency, removed_external, servers_in_stack, without_tasks,
 };
 use super::disks;
-use super::other_changes::{change_before, change_besides_restart, job_on_same_files, replaced_container};
+use super::other_changes::{
+    change_before, change_besides_restart, job_on_same_files, job_with_lock, replaced_container,
+};
 use super::probes::FailingProbe;
 use super::reverts::incomplete_revert;
 use super::rollbacks::{
@@ -223,6 +225,11 @@ fn lesser_suspect(
         evidence.error,
         Some(LoggedError::MissingFile | LoggedError::FilePermission)
     ) && let Some(job) = job_on_same_files(tables, service, onset)
+    {
+        return Some(job);
+    }
+    if evidence.error == Some(LoggedError::Lock)
+        && let Some(job) = job_with_lock(tables, service)
     {
         return Some(job);
     }
