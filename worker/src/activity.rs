@@ -151,6 +151,7 @@ impl Window {
             logged_error: self.logged_error,
             logged_since: self.logged_error.and_then(|error| self.errors.first_logged(error)),
             mount_fault: self.mounts.fault().cloned(),
+            main_client: self.observer.main_client(),
         })
     }
 

@@ -1,6 +1,6 @@
 //! What the tasks of a failing site are doing, as their nodes see it. It is never stored.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,15 @@ pub struct TaskActivity {
     pub logged_since: Option<Timestamp>,
     #[serde(default)]
     pub mount_fault: Option<MountFault>,
+    #[serde(default)]
+    pub main_client: Option<MainClient>,
+}
+
+/// The client that has most of a task's incoming connections, if those are many.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MainClient {
+    pub address: IpAddr,
+    pub connections: u32,
 }
 
 /// What is wrong with one of a task's mounts.

@@ -178,6 +178,9 @@ pub(super) const LISTEN_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How long to wait for sockets of the second IP family after finding the first. Programs open both together.
 pub(super) const LISTEN_SETTLE: Duration = Duration::from_millis(5);
 
+/// A client with fewer connections than this has no more than an ordinary pool.
+pub(super) const MAIN_CLIENT_CONNECTIONS_MIN: u32 = 10;
+
 /// A request counts as waiting after this time. It is half of the default after which a route's probe is slow.
 pub(super) const WAIT_MIN: Duration = Duration::from_secs(1);
 /// The time after which a server that has no answer yet acknowledges a request. Linux waits 40 to 200 ms, and RFC 9293

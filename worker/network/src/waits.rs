@@ -3,16 +3,16 @@
 //! Many programs wait all the time in the background, as for a queue, and an idle connection may end with a message that
 //! needs no answer. A wait therefore counts only if it can explain why the container's own clients wait.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use shoal_proto::model::PeerWait;
+use shoal_proto::model::{MainClient, PeerWait};
 
 use crate::firewall::ResolverPorts;
-use crate::limits::{DELAYED_ACK, WAIT_MIN};
+use crate::limits::{DELAYED_ACK, MAIN_CLIENT_CONNECTIONS_MIN, WAIT_MIN};
 use crate::netlink::{Sockets, TcpConnection};
 
 const DNS_PORT: u16 = 53;
@@ -24,6 +24,7 @@ pub struct WaitObserver {
     first_lookups: Option<BTreeSet<u32>>,
     /// The inodes of the other DNS sockets in the previous observation.
     previous_lookups: BTreeSet<u32>,
+    main_client: Option<MainClient>,
 }
 
 impl WaitObserver {
@@ -33,7 +34,15 @@ impl WaitObserver {
     /// # Errors
     /// Fails if the namespace is gone or the kernel lacks `sock_diag`.
     pub fn observe(&mut self, namespace: &Path) -> io::Result<Option<BTreeSet<PeerWait>>> {
-        Sockets::read(namespace).map(|sockets| self.waits(&sockets))
+        let sockets = Sockets::read(namespace)?;
+        self.main_client = main_client(&sockets);
+        Ok(self.waits(&sockets))
+    }
+
+    /// Returns the main client in the last observation.
+    #[must_use]
+    pub fn main_client(&self) -> Option<MainClient> {
+        self.main_client
     }
 
     fn waits(&mut self, sockets: &Sockets) -> Option<BTreeSet<PeerWait>> {
@@ -80,6 +89,19 @@ impl WaitObserver {
         self.previous_lookups = lookups;
         is_slow
     }
+}
+
+fn main_client(sockets: &Sockets) -> Option<MainClient> {
+    let mut counts: BTreeMap<IpAddr, u32> = BTreeMap::new();
+    for connection in &sockets.tcp {
+        if connection.has_owner && sockets.listening.contains(&connection.local_port) {
+            *counts.entry(connection.peer.ip().to_canonical()).or_default() += 1;
+        }
+    }
+    let total: u32 = counts.values().sum();
+    let (address, connections) = counts.into_iter().max_by_key(|(_, count)| *count)?;
+    let is_main = connections >= MAIN_CLIENT_CONNECTIONS_MIN && connections * 2 > total;
+    is_main.then_some(MainClient { address, connections })
 }
 
 /// The embedded resolver's port may have been translated.
@@ -182,6 +204,20 @@ mod tests {
             sockets.tcp.extend(connections);
             let waits = WaitObserver::default().waits(&sockets).unwrap();
             assert_eq!(!waits.is_empty(), is_wait, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_main_client_has_most_of_many_connections() {
+        for (counts, expected) in [([1, 30], Some(30)), ([1, 3], None), ([20, 20], None)] {
+            let mut sockets = with_waiting_client();
+            let mut client = sockets.tcp.remove(0);
+            for (host, count) in [1, 2].into_iter().zip(counts) {
+                client.peer = SocketAddr::from(([10, 0, 1, host], 40000));
+                sockets.tcp.extend(vec![client; count]);
+            }
+            sockets.tcp.extend([outgoing(0, 0, 0); 40]);
+            assert_eq!(main_client(&sockets).map(|client| client.connections), expected);
         }
     }
 

@@ -72,6 +72,7 @@ pub(super) fn failing_swarm(
             report.task_activity.push(TaskActivity {
                 logged_since: None,
                 mount_fault: mount_fault.cloned(),
+                main_client: None,
                 task: task(&swarm, name).id,
                 load: TaskLoad::Idle,
                 wait: None,

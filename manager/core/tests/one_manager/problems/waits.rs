@@ -73,6 +73,7 @@ fn fail_with(swarm: &mut Swarm, fault: ProbeFault, services: &[(&str, TaskLoad, 
             report.task_activity.push(TaskActivity {
                 logged_since: None,
                 mount_fault: None,
+                main_client: None,
                 task: task(swarm, name).id,
                 load: *load,
                 wait: *wait,
