@@ -159,8 +159,9 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::BusyScript => FOR_BUSY_SCRIPT.to_owned(),
         LoggedError::PidFile => for_pid_file(spec, slot),
         LoggedError::ConnectionLimit => format!(
-            "restart the client that holds the connections, as with {restart}; then give the clients smaller pools, \
-             or raise the database's limit"
+            "restart the client that holds the connections, as with {restart} if it is this one; in PostgreSQL, the \
+             column client_addr of pg_stat_activity shows it; then give the clients smaller pools, or raise the \
+             database's limit"
         ),
         LoggedError::PoolExhausted => {
             format!("free the pool with {restart}; then look for a leak or slow queries, or enlarge the pool")

@@ -4,7 +4,7 @@ use shoal_proto::model::{LoggedError, Service, Timestamp};
 
 use super::check::{Check, sentence};
 use super::task_fixes::{logs_command, restart_command};
-use super::waits::{Link, reported_tasks};
+use super::waits::{Link, Peer, peer_at, reported_tasks};
 use crate::alerts::LOG_OF_TASK;
 use crate::explain::logged_errors::{describe, remedy};
 use crate::explain::remedies::in_compose_file;
@@ -60,7 +60,17 @@ pub(super) fn logged_cause(
     {
         cause += &format!(" That task runs on {}.", node_name(check.tables, node));
     }
-    let remedy = if is_about_client(error) {
+    let remedy = if error == LoggedError::ConnectionLimit
+        && let Some((holder, server)) = connection_holder(check, site)
+    {
+        cause += &format!(" Service {holder} has most of the connections to {server}.");
+        format!(
+            "close them with {}; then make it reuse its connections or give it a smaller pool, or raise the \
+             database's limit; if the errors return, another client may leak, which the column client_addr of \
+             PostgreSQL's pg_stat_activity shows",
+            restart_command(holder)
+        )
+    } else if is_about_client(error) {
         remedy(&site.spec, link.task.slot, error)
     } else {
         own_remedy(check.tables, link, error)
@@ -93,6 +103,23 @@ pub(super) fn logged_cause(
         fix += &format!(" If the site still fails after the repair, restart it with {restart}.");
     }
     Some(LoggedCause { error, cause, fix })
+}
+
+/// Returns the names of the client and the server in the site's stack that have the most connections between them.
+fn connection_holder<'a>(check: &Check<'a>, site: &'a Service) -> Option<(&'a str, &'a str)> {
+    let tables = check.tables;
+    let stack = site.spec.stack()?;
+    let servers = tables.stack_services(stack).filter(|server| server.id != site.id);
+    let links = servers.flat_map(|server| reported_tasks(tables, check.observed, server));
+    let (server, client) = links
+        .filter_map(|link| Some((link, link.activity.main_client?)))
+        .max_by_key(|(_, client)| client.connections)?;
+    match peer_at(tables, server.task, client.address) {
+        Peer::Service(holder) if holder.spec.stack() == Some(stack) => {
+            Some((&holder.spec.name, &server.service.spec.name))
+        }
+        Peer::Service(_) | Peer::Gone | Peer::OwnNode | Peer::Outside => None,
+    }
 }
 
 /// Returns whether a new container or a lost connection cannot be behind the error, so that a recent restart is no

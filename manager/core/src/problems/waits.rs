@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use shoal_proto::model::{PeerWait, Service, ServiceId, Task, TaskActivity, TaskLoad, TaskState};
+use shoal_proto::model::{LoggedError, PeerWait, Service, ServiceId, Task, TaskActivity, TaskLoad, TaskState};
 
 use super::check::Observations;
 use super::dependencies::servers_in_stack;
@@ -99,7 +99,10 @@ pub(super) fn services_to_observe(
             if services.len() < OBSERVED_SERVICES_MAX && services.insert(service.id) {
                 let links = reported_tasks(tables, observed, service);
                 next.extend(links.iter().filter_map(|link| link.server(tables)));
-                if depth == 0 {
+                // A web server may only pass on the error of a program that cannot connect to its database.
+                let lacks_connection =
+                    |link: &Link<'_>| link.activity.logged_error == Some(LoggedError::ConnectionLimit);
+                if depth == 0 || links.iter().any(lacks_connection) {
                     next.extend(servers_in_stack(tables, service));
                 }
             }

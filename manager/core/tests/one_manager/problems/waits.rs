@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    ControlRequest, HealthReport, IpamConfig, NetworkSpec, PeerWait, ProbeFault, ProbeFinding, Problem, Task,
-    TaskActivity, TaskLoad, short_container_id,
+    ControlRequest, HealthReport, IpamConfig, LoggedError, MainClient, NetworkSpec, PeerWait, ProbeFault, ProbeFinding,
+    Problem, ServiceSpec, Task, TaskActivity, TaskLoad, short_container_id,
 };
 
 use super::advice::probed;
@@ -19,6 +19,10 @@ const FAST_ERROR: ProbeFault = ProbeFault::Status(500);
 
 /// Runs a probed site, its API and its database, and a database of another stack, all on the manager.
 pub(super) fn chain_of_services() -> Swarm {
+    chain_with(|_| {})
+}
+
+fn chain_with(edit: fn(&mut ServiceSpec)) -> Swarm {
     let mut swarm = Swarm::new();
     let spec = Box::new(NetworkSpec {
         name: "net".to_owned(),
@@ -31,7 +35,8 @@ pub(super) fn chain_of_services() -> Swarm {
     });
     swarm.host.request(ControlRequest::CreateNetwork { spec }).unwrap();
     for (stack, name) in [("bank", "vault"), ("shop", "db"), ("shop", "api"), ("shop", "web")] {
-        let spec = attached(name, on_manager(in_stack(stack, name, service(name, 1))));
+        let mut spec = attached(name, on_manager(in_stack(stack, name, service(name, 1))));
+        edit(&mut spec);
         swarm.create(if name == "web" { probed(spec) } else { spec });
     }
     swarm.wait(30);
@@ -200,4 +205,42 @@ fn a_service_of_another_stack_is_neither_named_nor_observed() {
     assert!(problem.cause.contains("a service of another stack"), "{problem:?}");
     assert!(!format!("{problem:?}").contains("bank"), "{problem:?}");
     assert_eq!(observed(&swarm), ["shop_web"]);
+}
+
+#[test]
+fn the_client_that_has_used_up_the_connections_is_the_one_to_restart() {
+    let mut swarm = chain_with(|spec| match spec.name.as_str() {
+        "shop_web" => spec.task.container.env.push("UPSTREAM=api".to_owned()),
+        "shop_api" => spec.task.container.env.push("DATABASE_HOST=db".to_owned()),
+        _ => {}
+    });
+    let main_client = MainClient {
+        address: address(&swarm, "shop_api", 0).ip(),
+        connections: 97,
+    };
+    for _ in 0..30 {
+        let mut report = HealthReport::default();
+        report.route_probes.push(ProbeFinding {
+            url: SITE.to_owned(),
+            task: "shop_web.1".to_owned(),
+            fault: FAST_ERROR,
+            is_late: false,
+        });
+        for name in observed(&swarm) {
+            report.task_activity.push(TaskActivity {
+                task: task(&swarm, name).id,
+                load: TaskLoad::Idle,
+                wait: None,
+                logged_error: Some(LoggedError::ConnectionLimit),
+                logged_since: None,
+                mount_fault: None,
+                main_client: (name == "shop_db").then_some(main_client),
+            });
+        }
+        send(&mut swarm, report);
+        swarm.wait(5);
+    }
+    swarm.assert_outage("Service shop_api has most of the connections to shop_db");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert_eq!(fix.split('`').nth(1), Some("shoal service update --force shop_api"));
 }
