@@ -15,6 +15,7 @@ use super::incidents::with_volume;
 use super::surroundings::stalled_disk;
 use super::{SITE, Swarm, WORKER_SESSION, in_stack, on_manager, on_worker, service, with_routes, worker};
 use crate::host::{SESSION, node};
+use crate::supplied_certificates::put;
 
 /// Returns a swarm whose service `shop_db` waits for the check of its repository.
 pub(super) fn with_default_backups() -> Swarm {
@@ -596,6 +597,23 @@ fn a_crash_of_restic_is_not_blamed_on_the_storage() {
         let fix = &swarm.announced()[0].problem.fix;
         assert_eq!(fix.split('`').nth(1), Some("restic version"), "{fix}");
     }
+}
+
+#[test]
+fn a_crash_of_restic_gives_one_message_for_services_with_their_own_repositories() {
+    let mut swarm = with_first_backups();
+    put(&mut swarm.host, "keys", "RESTIC_PASSWORD=sesame").unwrap();
+    for name in ["wiki", "blog"] {
+        let mut spec = with_volume(on_manager(service("db", 1)));
+        spec.name = name.to_owned();
+        for (key, value) in [("to", &*format!("/{name}")), ("secret", "keys"), ("schedule", "@daily")] {
+            spec = labelled(&format!("backup.{key}"), value, spec);
+        }
+        swarm.create(spec);
+    }
+    swarm.wait(5);
+    end_jobs(&mut swarm, Err("restic failed (signal: 11 (SIGSEGV))".to_owned()));
+    swarm.assert_outage("(SIGSEGV)). The repository is");
 }
 
 #[test]

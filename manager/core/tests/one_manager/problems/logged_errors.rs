@@ -209,6 +209,22 @@ fn a_job_on_the_same_volume_is_a_suspect_for_a_missing_file() {
 }
 
 #[test]
+fn a_running_job_on_the_same_volume_is_a_suspect_for_a_lock() {
+    let run_job: fn(&mut Swarm) = |swarm| {
+        let mut job = with_volume(on_manager(in_stack("shop", "import", service("endless", 1))));
+        job.mode = ServiceMode::ReplicatedJob {
+            max_concurrent: 1,
+            total_completions: 1,
+        };
+        swarm.create(job);
+        swarm.wait(20);
+    };
+    let problem = fail_after(run_job, &[("shop_web", LoggedError::Lock)], None);
+    let stop = "shoal service update --label-add shoal.stopped=true shop_import";
+    assert_eq!(problem.fix.split('`').nth(1), Some(stop), "{problem:?}");
+}
+
+#[test]
 fn a_server_without_a_way_out_is_told_so() {
     let isolate: fn(&mut Swarm) = |swarm| {
         let spec = Box::new(NetworkSpec {

@@ -730,3 +730,35 @@ fn a_volume_that_is_renamed_for_its_new_device_is_no_loss_of_data() {
         assert_eq!(records.len(), events, "{first_image}");
     }
 }
+
+#[test]
+fn a_service_that_a_reverted_release_has_broken_gets_no_message_of_its_own() {
+    let mut swarm = Swarm::new();
+    let mut mailer = in_stack("shop", "mailer", service("mailer", 1));
+    mailer.task.restart.delay = Some(Duration::from_secs(5));
+    swarm.release(mailer, true);
+    swarm.wait(30);
+    swarm.release(in_stack("shop", "cache", service("redis:1", 1)), true);
+    swarm.wait(1000);
+    let policy = ReleasePolicy {
+        is_atomic: true,
+        monitor: Duration::from_secs(30),
+        ..ReleasePolicy::default()
+    };
+    swarm.release_with(in_stack("shop", "cache", service("redis:2", 1)), policy);
+    swarm.crashing_image = Some("mailer");
+    let is_reverted = |swarm: &Swarm| {
+        let mut revisions = swarm.host.plane.tables().stack_revisions("shop");
+        revisions.pop().unwrap().state == RevisionState::Reverted
+    };
+    for _ in 0..300 {
+        if !is_reverted(&swarm) {
+            swarm.wait(1);
+        }
+    }
+    swarm.crashing_image = None;
+    swarm.wait(200);
+    assert_eq!(swarm.recorded(), [(Rule::ReleaseFailed, true)]);
+    let cause = &swarm.announced()[0].problem.cause;
+    assert!(cause.contains("shop_cache: changed image"), "{cause}");
+}

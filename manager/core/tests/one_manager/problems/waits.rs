@@ -10,6 +10,7 @@ use shoal_proto::model::{
 };
 
 use super::advice::probed;
+use super::incidents::with_volume;
 use super::surroundings::attached;
 use super::{SITE, Swarm, in_stack, on_manager, service};
 use crate::host::{SESSION, node};
@@ -243,4 +244,34 @@ fn the_client_that_has_used_up_the_connections_is_the_one_to_restart() {
     swarm.assert_outage("Service shop_api has most of the connections to shop_db");
     let fix = &swarm.announced()[0].problem.fix;
     assert_eq!(fix.split('`').nth(1), Some("shoal service update --force shop_api"));
+}
+
+#[test]
+fn a_site_that_waits_for_php_fpm_may_have_too_few_workers() {
+    let mut swarm = chain_of_services();
+    let wait = PeerWait::Answer(address(&swarm, "shop_api", 9000));
+    let services = [
+        ("shop_web", TaskLoad::Idle, Some(wait)),
+        ("shop_api", TaskLoad::Idle, None),
+    ];
+    let problem = fail_with(&mut swarm, ProbeFault::Timeout, &services);
+    assert!(problem.fix.contains("pm.max_children"), "{problem:?}");
+    assert!(problem.fix.contains("shoal.route.rate-limit"), "{problem:?}");
+}
+
+#[test]
+fn status_503_may_be_the_program_s_maintenance_mode() {
+    for (status, is_named) in [(503, true), (500, false)] {
+        let problem = fail_with(&mut chain_of_services(), ProbeFault::Status(status), &[]);
+        assert_eq!(problem.fix.contains("maintenance mode"), is_named, "{problem:?}");
+    }
+}
+
+#[test]
+fn status_404_may_mean_that_files_are_gone_from_a_volume() {
+    let mut swarm = chain_with(|spec| *spec = with_volume(spec.clone()));
+    swarm.wait(1000);
+    let problem = fail_with(&mut swarm, ProbeFault::Status(404), &[]);
+    let command = problem.fix.split('`').nth(1);
+    assert_eq!(command, Some("shoal service exec shop_web ls -lL /data"), "{problem:?}");
 }
