@@ -418,11 +418,15 @@ pub(super) fn has_passed_atomic_release(tables: &Tables, service: &Service, sinc
     };
     let has_succeeded_since = revision.state == RevisionState::Succeeded && revision.since > since;
     let includes_service = tables.entry_named(revision.id, &service.spec.name).is_some();
-    let was_during_release = (revision.meta.created_at..revision.since).contains(&since);
-    if revision.state == RevisionState::Reverted && was_during_release {
-        return true;
-    }
-    revision.policy.is_atomic && has_succeeded_since && includes_service
+    let has_passed = revision.policy.is_atomic && has_succeeded_since && includes_service;
+    has_passed || end_of_revert_after(tables, service, since).is_some()
+}
+
+/// Returns when the revert of the stack's last release ended, if `at` was during that release.
+pub(super) fn end_of_revert_after(tables: &Tables, service: &Service, at: Timestamp) -> Option<Timestamp> {
+    let revision = last_revision(tables, service)?;
+    let was_during_release = (revision.meta.created_at..revision.since).contains(&at);
+    (revision.state == RevisionState::Reverted && was_during_release).then_some(revision.since)
 }
 
 /// Returns whether the service with this name, or its stack, has had a release after `at`.

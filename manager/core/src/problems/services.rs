@@ -226,6 +226,10 @@ fn relate_to_release(
             finding.add_likely_cause(&suspicion.cause, &suspicion.fix);
         }
     }
+    if let Some(reverted_at) = releases::end_of_revert_after(tables, service, finding.problem.since) {
+        // The task may only be waiting for its restart delay. Another exit ends this excuse.
+        finding.expected_until = finding.expected_until.max(reverted_at + SLOW_START);
+    }
     // An atomic release accepts early exits, and fails by itself if they go on. Until then they are expected.
     let Some(release) = tables.watching_release(&service.spec) else {
         return;
