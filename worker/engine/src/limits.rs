@@ -169,3 +169,8 @@ pub(crate) const DISK_INODES_PER_MILLISECOND: u64 = 200;
 
 /// The entries that are read in each directory in which PostgreSQL may be installed. `/usr/libexec` has the most.
 pub(crate) const POSTGRES_SEARCH_ENTRIES: usize = 200;
+/// The least time between the starts of two containers whose script may start PostgreSQL on the same data. It covers the
+/// first server's syncs on a busy disk.
+pub(crate) const POSTGRES_START_GAP: Duration = Duration::from_secs(3);
+/// How often the later container checks whether it may start. It need not wait for one that has exited.
+pub(crate) const POSTGRES_START_POLL_INTERVAL: Duration = Duration::from_millis(100);

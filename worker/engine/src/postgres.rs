@@ -5,6 +5,7 @@
 //!
 //! [`shared_ipc`] makes the segment visible, so that the second server exits, however it was started. [`claims`] does
 //! not even start a container that is certain to exit in that way, so that it can wait for the data instead.
+//! [`start_gap`] separates simultaneous starts, in which a server overlooks the segment.
 
 mod claims;
 mod command;
@@ -13,6 +14,8 @@ mod locations;
 mod paths;
 mod processes;
 mod shared_ipc;
+mod start_gap;
 
 pub(crate) use claims::PostgresServers;
 pub(crate) use shared_ipc::SharedIpc;
+pub(crate) use start_gap::StartGap;

@@ -122,8 +122,12 @@ fn a_server_that_a_script_starts_finds_the_first_one() {
     databases.wait_for_text("service inspect db", "two PostgreSQL servers cannot use the same data");
     databases.query("db", "insert into numbers values (2)");
 
-    // Both replicas start at once, while no server runs.
+    // Both replicas start at once, while no server runs. A slow disk lets each overlook the other's memory segment.
     swarm.cli_ok("service scale db=0");
+    databases.write_script(
+        "export PGDATA=/data/$NAME; \
+         exec /usr/bin/strace -D -o /dev/null -e inject=fsync:delay_exit=200ms /shared/docker-entrypoint.sh postgres",
+    );
     swarm.cli_ok("service scale --detach db=2");
     databases.wait_for_text("status", "another database server uses the same data");
     let fix = "shoal service update --replicas 1 db";

@@ -37,7 +37,7 @@ use crate::logs::Shippers;
 use crate::networking::Networking;
 use crate::notifier::Notifier;
 use crate::plan::parse_signal;
-use crate::postgres::PostgresServers;
+use crate::postgres::{PostgresServers, StartGap};
 use crate::rootfs::RootFilesystems;
 use crate::runtime_events::KeeperEvents;
 use crate::spec::check_name;
@@ -98,6 +98,7 @@ pub(crate) struct Lifecycle {
     creator: Arc<Creator>,
     stopper: Arc<Stopper>,
     postgres_servers: PostgresServers,
+    postgres_start_gap: StartGap,
 }
 
 impl Lifecycle {
@@ -122,6 +123,7 @@ impl Lifecycle {
             creator,
             stopper,
             postgres_servers: PostgresServers::new(base.containers.clone(), base.threads.clone()),
+            postgres_start_gap: StartGap::new(base.containers.clone()),
         }
     }
 
@@ -353,6 +355,7 @@ impl Lifecycle {
         self.save_start(id).await?;
         self.creator.prepare(id).await?;
         self.start_log_shipper(id).await?;
+        let _script_start = self.postgres_start_gap.wait(id).await;
         let permit = self.gate.permit().await;
         let container = id.to_owned();
         self.threads

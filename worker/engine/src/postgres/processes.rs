@@ -36,3 +36,8 @@ pub(super) fn served_directories(view: &ContainerView, table: &[MountEntry]) -> 
     }
     served
 }
+
+/// Returns the name of the process's IPC namespace, or `None` if the process has exited.
+pub(super) fn ipc_namespace(pid: i32) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/{pid}/ns/ipc")).ok()
+}

@@ -19,7 +19,7 @@ use super::command::data_directories;
 use super::installation::Files;
 use super::locations::{Location, WritableDirectories, mount_table_of};
 use super::paths::{on_host, writes_to_host};
-use super::processes::served_directories;
+use super::processes::{ipc_namespace, served_directories};
 use crate::base::Base;
 use crate::containers::Containers;
 use crate::keeper::runtime_id;
@@ -178,9 +178,8 @@ fn has_partner_exited(failure: &Failure) -> bool {
 
 /// A shared directory must not admit a container to the host's IPC namespace. Blocks.
 fn is_isolated_from_host(pid: i32) -> bool {
-    let namespace = fs::read_link(format!("/proc/{pid}/ns/ipc"));
     let host = fs::read_link("/proc/self/ns/ipc");
-    matches!((namespace, host), (Ok(namespace), Ok(host)) if namespace != host)
+    matches!((ipc_namespace(pid), host), (Some(namespace), Ok(host)) if namespace != host)
 }
 
 fn joining(spec: &ContainerSpec, partner: ContainerId) -> ContainerSpec {
