@@ -170,6 +170,29 @@ fn a_group_keeps_its_one_repository_when_it_grows() {
     wait_until_protected(&mut swarm);
 }
 
+/// Turns the default off and on again, and waits until the first backup of `db` is in progress.
+fn start_first_backup_after_a_pause() -> Swarm {
+    let mut swarm = start(&[]);
+    wait_until_protected(&mut swarm);
+    set_swarm_labels(&mut swarm, &[]);
+    swarm.run_for(seconds(30));
+    set_swarm_labels(&mut swarm, DEFAULT);
+    swarm.wait_until("a backup is in progress", |swarm| {
+        let job = backup_record(swarm).and_then(|record| record.job(Activity::Backup));
+        job.is_some_and(|job| job.issued_at.is_some())
+    });
+    swarm
+}
+
+#[test]
+fn a_restore_does_not_choose_the_first_backup_after_a_pause() {
+    let mut swarm = start_first_backup_after_a_pause();
+    let now = swarm.world.now();
+    assert_has(&perform(&mut swarm, RESTORE, Activity::Restore), "restored the backup");
+    let restored = backup_record(&swarm).unwrap().backup.as_ref().unwrap();
+    assert!(now.since(restored.at) >= seconds(30));
+}
+
 /// The second member is `app`, which is backed up every minute.
 fn start_group_with_two_repositories() -> Swarm {
     let home = ("shoal.home", "true");

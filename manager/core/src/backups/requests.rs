@@ -21,7 +21,7 @@ use super::draft::Draft;
 use super::retention_hold::is_restoring;
 use super::{drill, schedule, sharers, standby, switch, view};
 use crate::labels::backups::is_requested;
-use crate::limits::DATA_JOBS_MAX;
+use crate::limits::{DATA_JOBS_MAX, STOPPED_BACKUP_MARGIN};
 use crate::lookup::{find_node, find_service, split_slot};
 use crate::names::{name_list, truncate_middle};
 use crate::random::Random;
@@ -399,15 +399,19 @@ fn begin_restore(draft: &mut Draft<'_>, at: Option<Timestamp>, node: Option<&str
 fn stop_scheduled_backup(draft: &mut Draft<'_>) -> Option<Timestamp> {
     let record = &draft.record;
     // After a restore to an earlier time, the running backup has the restored data, and the last one does not.
-    if record.backup.is_none() || lost::has_rejected_last_backup(record) {
+    if lost::has_rejected_last_backup(record) {
         return None;
     }
     let is_scheduled = |job: &DataJob| matches!(job.work, DataWork::Backup { is_scheduled: true, .. });
     let start = record.jobs.iter().find(|job| is_scheduled(job))?.issued_at?;
-    let previous_end = record.outcomes.get(&Activity::Backup)?.at;
-    draft.record.jobs.retain(|job| !is_scheduled(job));
     // A backup's time is from its node's clock, so keep as far as possible from both backups.
-    Some(Timestamp(previous_end.0.midpoint(start.0)))
+    let before_start = match record.outcomes.get(&Activity::Backup) {
+        Some(previous) => Timestamp(previous.at.0.midpoint(start.0)),
+        // The repository may have backups that the record does not know, as after `backup disable`.
+        None => Timestamp(start.0 - STOPPED_BACKUP_MARGIN.as_nanos() as i64),
+    };
+    draft.record.jobs.retain(|job| !is_scheduled(job));
+    Some(before_start)
 }
 
 /// Fails every activity in progress with this reason. The jobs that publish or delete a copy stay.

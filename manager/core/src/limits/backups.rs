@@ -41,6 +41,10 @@ pub(crate) const BACKUP_SLACK: Duration = Duration::from_mins(10);
 /// How long a service runs before the swarm's default makes its first backup. A database initializes itself meanwhile.
 pub(crate) const FIRST_BACKUP_DELAY: Duration = Duration::from_mins(1);
 
+/// A restore that stops a slot's first backup takes one that began at least this much earlier. A backup's time is
+/// rounded down to a second, and its node's clock may be slightly behind.
+pub(crate) const STOPPED_BACKUP_MARGIN: Duration = Duration::from_secs(2);
+
 /// The first delay before failed work is repeated. It doubles, because each attempt may freeze the service.
 pub(crate) const DATA_JOB_RETRY: Duration = Duration::from_secs(2);
 
