@@ -435,13 +435,16 @@ fn a_second_restore_takes_the_backup_of_the_restored_data_and_not_the_one_that_w
     assert!(backup_record(&swarm).unwrap().backup.as_ref().unwrap().at > passed_over);
 }
 
-/// Waits for the next scheduled backup, and returns the retention rules that its node gets.
+/// Returns the retention rules that the node has got for the backup in progress.
+pub(super) fn running_retention(swarm: &Swarm, service: &str) -> Option<Vec<String>> {
+    let job = swarm.tables()?.backup_record_of(service, 1)?.job(Activity::Backup)?;
+    let assignments = backups::node_jobs(swarm.tables()?, job.node);
+    Some(assignments.get(&job.id)?.repository.clone()?.keep)
+}
+
+/// Waits for the next scheduled backup, and returns its retention rules.
 pub(super) fn next_retention(swarm: &mut Swarm, service: &str) -> Vec<String> {
-    let rules = |swarm: &Swarm| {
-        let job = swarm.tables()?.backup_record_of(service, 1)?.job(Activity::Backup)?;
-        let assignments = backups::node_jobs(swarm.tables()?, job.node);
-        Some(assignments.get(&job.id)?.repository.clone()?.keep)
-    };
+    let rules = |swarm: &Swarm| running_retention(swarm, service);
     swarm.wait_until("no backup is in progress", |swarm| rules(swarm).is_none());
     swarm.wait_until("a backup is in progress", |swarm| rules(swarm).is_some());
     rules(swarm).unwrap()

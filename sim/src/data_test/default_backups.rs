@@ -8,7 +8,8 @@ use shoal_proto::model::{
 };
 
 use super::backups::{
-    RESTORE, assert_has, backup_record, backup_request, labelled, next_retention, perform, seconds, settle,
+    RESTORE, assert_has, backup_record, backup_request, labelled, next_retention, perform, running_retention, seconds,
+    settle,
 };
 use super::swarm::Swarm;
 use crate::network::HostId;
@@ -193,6 +194,12 @@ fn a_restore_does_not_choose_the_first_backup_after_a_pause() {
     assert!(now.since(restored.at) >= seconds(30));
 }
 
+#[test]
+fn the_first_backup_after_a_pause_removes_none_of_the_earlier_ones() {
+    let swarm = start_first_backup_after_a_pause();
+    assert_eq!(running_retention(&swarm, "db").unwrap(), ["within=100y"]);
+}
+
 /// The second member is `app`, which is backed up every minute.
 fn start_group_with_two_repositories() -> Swarm {
     let home = ("shoal.home", "true");
@@ -202,6 +209,8 @@ fn start_group_with_two_repositories() -> Swarm {
     let labels = [home, ("shoal.backup.keep", "2"), ("shoal.backup.schedule", "* * * * *")];
     create(&mut swarm, "app", &labels).unwrap();
     swarm.run_for(seconds(5));
+    // The first backup applies no retention.
+    next_retention(&mut swarm, "app");
     swarm
 }
 

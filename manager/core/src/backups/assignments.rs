@@ -3,7 +3,7 @@
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    BackupRecord, DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, LostDataState, NodeId,
+    Activity, BackupRecord, DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, LostDataState, NodeId,
     RecoveryLimits, Repository, SnapshotOptions, Tree,
 };
 use shoal_syntax::label::{BACKUP_SECRET, BACKUP_TO};
@@ -131,7 +131,9 @@ fn job_repository(tables: &Tables, record: &BackupRecord, job: &DataJob) -> Opti
     if is_old {
         repository.keep.clear();
     }
-    if !repository.keep.is_empty() && is_held(tables, record, &job.trees) {
+    // The first backup in a location begins at once, before the user can restore one that is already there.
+    let is_first = !record.outcomes.contains_key(&Activity::Backup);
+    if !repository.keep.is_empty() && (is_first || is_held(tables, record, &job.trees)) {
         repository.keep = vec![KEEP_ALL.to_owned()];
     }
     Some(repository)
@@ -219,7 +221,7 @@ pub(super) fn enable_hint(tables: &Tables) -> &'static str {
         ""
     } else {
         "; to use the backups from before a shoal backup disable, run shoal backup enable with their location and \
-         recovery file"
+         recovery file, and restore with --at, because a new backup follows"
     }
 }
 
