@@ -6,6 +6,7 @@
 
 use shoal_proto::model::{BackupRecord, RetentionHold, SwitchCause, Timestamp, Tree};
 
+use super::slot::overlaps_a_directory;
 use crate::limits::RETENTION_HOLD;
 use crate::store::Tables;
 
@@ -49,5 +50,32 @@ pub(super) fn is_restoring(record: &BackupRecord, trees: &[Tree]) -> bool {
 }
 
 fn overlap(trees: &[Tree], others: &[Tree]) -> bool {
-    trees.iter().any(|tree| others.contains(tree))
+    trees.iter().any(|tree| match tree {
+        Tree::Volume(_) => others.contains(tree),
+        Tree::Directory { path, .. } => overlaps_a_directory(others, path),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_has_the_same_data_as_one_inside_or_around_it() {
+        let directory = |target: &str, path: &str| {
+            [Tree::Directory {
+                name: format!("bind:{target}"),
+                path: path.to_owned(),
+            }]
+        };
+        let restored = directory("data", "/srv/shop");
+        for (path, is_same) in [
+            ("/srv/shop", true),
+            ("/srv/shop/uploads", true),
+            ("/srv", true),
+            ("/srv/shopping", false),
+        ] {
+            assert_eq!(overlap(&restored, &directory("files", path)), is_same, "{path}");
+        }
+    }
 }
