@@ -207,6 +207,9 @@ pub(super) async fn enable(mut args: EnableArgs, client: &Client) -> Result<(), 
     }
     let schedule = labels.get(BACKUP_SCHEDULE).map_or("none", String::as_str);
     let keep = labels.get(BACKUP_KEEP).map_or("all", String::as_str);
+    if knows_retention && let Some(warning) = remembered.and_then(|known| changed_retention(&known.keep, &labels)) {
+        note(&escape::line(&warning));
+    }
     print_line(&escape::line(&format!(
         "Backups are on (schedule: {schedule}; keep: {keep})."
     )))?;
@@ -215,6 +218,20 @@ pub(super) async fn enable(mut args: EnableArgs, client: &Client) -> Result<(), 
         path.display()
     ))?;
     print_line("The services' backups follow in the background: see `shoal backup status`.")
+}
+
+/// Warns if the labels have other rules of retention than the location had before `backup disable`. The managers compare
+/// only rules that directly follow each other.
+fn changed_retention(earlier: &str, labels: &StringMap) -> Option<String> {
+    let keep = labels.get(BACKUP_KEEP)?;
+    if keep.is_empty() || keep == earlier {
+        return None;
+    }
+    let earlier = if earlier.is_empty() { "all" } else { earlier };
+    Some(format!(
+        "WARNING: before `backup disable`, the retention was {earlier}. Scheduled backups will remove the earlier ones \
+         that {keep} does not keep."
+    ))
 }
 
 /// Returns whether the location has backups, or may have some because it cannot be read.

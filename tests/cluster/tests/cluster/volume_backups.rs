@@ -417,6 +417,11 @@ fn one_command_protects_the_state_and_a_service_without_labels() {
     assert_has(&enable("relative", &file).expect_failure(), "use an absolute path");
     assert_has(enable(&base, &file).ok(), "keep: monthly=36");
     manager.shoal_line("backup disable").ok();
+    let shorter = manager.shoal_line(&format!(
+        "backup enable {base} --output {file} --schedule manual --keep 2"
+    ));
+    assert_has(&shorter.err, "the retention was monthly=36");
+    manager.shoal_line("backup disable").ok();
     let copy = format!("{file}.copy");
     fs::copy(&file, &copy).unwrap();
     assert_has(enable(&format!("{base}-typo"), &file).ok(), "keep: all");
