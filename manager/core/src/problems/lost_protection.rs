@@ -135,7 +135,7 @@ fn of_volumes(
         revision.number, revision.stack
     );
     let fix = format!(
-        "If that was a mistake, undo the edit of its volumes, and run `{}` in the project's directory. Do that soon, \
+        "If that was a mistake, undo that edit, and run `{}` in the project's directory. Do that soon, \
          because what the service writes until then is not added to the earlier data.",
         up_command(&service.spec)
     );

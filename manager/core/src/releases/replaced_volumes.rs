@@ -5,9 +5,10 @@
 use shoal_proto::model::{Mount, MountKind, ServiceSpec};
 use shoal_syntax::label::FILL_FROM;
 
+use super::postgres_data::moved_data;
 use crate::store::mounts::{is_per_task, written_volumes};
 
-/// Returns one clause for each such volume.
+/// Returns one clause for each such volume. If there is none, the data may have left its volume instead.
 pub(crate) fn replaced_volumes(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     let mut changes = Vec::new();
     for mount in &before.task.container.mounts {
@@ -53,6 +54,9 @@ pub(crate) fn replaced_volumes(before: &ServiceSpec, after: &ServiceSpec) -> Vec
                 after.name, mount.target
             ));
         }
+    }
+    if changes.is_empty() {
+        changes.extend(moved_data(before, after));
     }
     changes
 }

@@ -584,6 +584,21 @@ fn a_release_warns_if_it_mounts_a_volume_elsewhere() {
 }
 
 #[test]
+fn a_release_that_moves_postgresql_out_of_its_volume_is_announced_and_its_repair_is_not() {
+    let mut swarm = Swarm::new();
+    for (directory, has_moved) in [("/data/db", false), ("/srv/db", true), ("/data/db", false)] {
+        let mut spec = database("db", "db:1", 1);
+        spec.task.container.env.push(format!("PGDATA={directory}"));
+        let warnings = release_all(&mut swarm, vec![spec]);
+        assert_eq!(warnings.contains("is in no volume"), has_moved, "{warnings}");
+        swarm.wait(20);
+    }
+    let mut records = swarm.records(true);
+    records.retain(|record| record.problem.title.contains("no longer has its earlier data"));
+    assert_eq!(records.len(), 1, "{records:#?}");
+}
+
+#[test]
 fn a_release_warns_if_it_takes_a_volume_away() {
     let mut swarm = Swarm::new();
     let writer = database("db", "db:1", 1);
