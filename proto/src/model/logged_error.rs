@@ -12,6 +12,8 @@ pub enum LoggedError {
     Threads,
     /// The limit is that of the language's runtime, not of the container.
     HeapFull,
+    /// A web server has as many connections or workers as its configuration allows.
+    WebServerLimit,
     SharedMemory,
     NoSpace,
     ReadOnlyFiles,

@@ -21,6 +21,10 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (
+        LoggedError::WebServerLimit,
+        &["worker_connections are not enough", "reached maxrequestworkers"],
+    ),
+    (
         LoggedError::HeapFull,
         &[
             "javascript heap out of memory",
@@ -415,6 +419,10 @@ mod tests {
             (
                 "ResponseError: BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
                 Some(LoggedError::BusyScript),
+            ),
+            (
+                "[alert] 7#7: *91 64 worker_connections are not enough while connecting to upstream",
+                Some(LoggedError::WebServerLimit),
             ),
             (
                 r#"open() "/srv/index.html" failed (13: Permission denied)"#,

@@ -13,6 +13,8 @@ use crate::store::mounts::local_mounts;
 const OPEN_FILES_MIN: i64 = 4096;
 
 // The remedies that are the same for every service
+const FOR_WEB_SERVER_LIMIT: &str = "raise worker_connections in nginx or MaxRequestWorkers in Apache, or add \
+    replicas; long polls hold their connections, and so do the requests to a backend that is slow or hangs";
 const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, and deploy it";
 const FOR_FILE_PERMISSION: &str = "correct the owner or the mode of the file that the log names, with chown or \
     chmod on its node; if a whole volume has lost its owner, run chown -R with the program's user ID on the \
@@ -75,6 +77,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::OpenFiles => "too many open files",
         LoggedError::Threads => "that no further process or thread can be started",
         LoggedError::HeapFull => "that the language's runtime has reached its own memory limit",
+        LoggedError::WebServerLimit => "that the web server has reached its limit of connections",
         LoggedError::SharedMemory => "that PostgreSQL's /dev/shm is full",
         LoggedError::NoSpace => "a full disk or tmpfs",
         LoggedError::ReadOnlyFiles => "a write to a read-only file system",
@@ -174,6 +177,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::DataInUse => for_data_in_use(spec),
         LoggedError::EmptyLockFile => for_empty_lock_file(spec, slot),
         LoggedError::Unknown => format!("read `shoal service logs {name}`"),
+        LoggedError::WebServerLimit => FOR_WEB_SERVER_LIMIT.to_owned(),
         LoggedError::SharedMemory => FOR_SHARED_MEMORY.to_owned(),
         LoggedError::FilePermission => FOR_FILE_PERMISSION.to_owned(),
         LoggedError::KeyFileMode => FOR_KEY_FILE_MODE.to_owned(),

@@ -191,6 +191,8 @@ impl Evidence {
         let logged = logged_cause(check, service, &servers, onset);
         let error = logged.as_ref().map(|logged| logged.error);
         match activity {
+            // Long polls look like a server that hangs.
+            Activity::Waiting(..) if error == Some(LoggedError::WebServerLimit) => {}
             // A database ends a deadlock by itself, so its sessions would show nothing.
             Activity::Waiting(..) if error == Some(LoggedError::Deadlock) => {}
             Activity::Waiting(cause, fix) => leads.push((cause, fix)),

@@ -65,8 +65,17 @@ pub(super) fn observed(swarm: &Swarm) -> Vec<&str> {
     names
 }
 
-/// Fails the probe until the problem is announced. The node reports a service's activity only once it is asked to.
 fn fail_with(swarm: &mut Swarm, fault: ProbeFault, services: &[(&str, TaskLoad, Option<PeerWait>)]) -> Problem {
+    fail_and_log(swarm, fault, services, None)
+}
+
+/// Fails the probe until the problem is announced. The node reports a service's activity only once it is asked to.
+fn fail_and_log(
+    swarm: &mut Swarm,
+    fault: ProbeFault,
+    services: &[(&str, TaskLoad, Option<PeerWait>)],
+    logged_error: Option<LoggedError>,
+) -> Problem {
     for _ in 0..80 {
         let mut report = HealthReport::default();
         report.route_probes.push(ProbeFinding {
@@ -83,7 +92,7 @@ fn fail_with(swarm: &mut Swarm, fault: ProbeFault, services: &[(&str, TaskLoad, 
                 task: task(swarm, name).id,
                 load: *load,
                 wait: *wait,
-                logged_error: None,
+                logged_error,
             });
         }
         send(swarm, report);
@@ -274,4 +283,14 @@ fn status_404_may_mean_that_files_are_gone_from_a_volume() {
     let problem = fail_with(&mut swarm, ProbeFault::Status(404), &[]);
     let command = problem.fix.split('`').nth(1);
     assert_eq!(command, Some("shoal service exec shop_web ls -lL /data"), "{problem:?}");
+}
+
+#[test]
+fn long_polls_that_use_up_a_web_server_s_connections_are_no_hang() {
+    let mut swarm = chain_of_services();
+    let long_poll = PeerWait::Answer(address(&swarm, "shop_api", 8000));
+    let services = [("shop_web", TaskLoad::Idle, Some(long_poll))];
+    let error = Some(LoggedError::WebServerLimit);
+    let problem = fail_and_log(&mut swarm, ProbeFault::Timeout, &services, error);
+    assert!(problem.fix.starts_with("Raise worker_connections"), "{problem:?}");
 }
