@@ -71,7 +71,7 @@ pub(super) fn likely_cause(
         return found;
     }
     let activity = activity(check, service, url, dependencies, probe);
-    if let Activity::Paused(cause, fix) = activity {
+    if let Activity::Stuck(cause, fix) = activity {
         return (cause, fix);
     }
     let Start {
@@ -197,7 +197,7 @@ impl Evidence {
             Activity::Waiting(..) if error == Some(LoggedError::Deadlock) => {}
             Activity::Waiting(cause, fix) => leads.push((cause, fix)),
             Activity::Busy if fault == Some(ProbeFault::Timeout) => leads.push(for_busy_site(service, url)),
-            Activity::Paused(..) | Activity::Busy | Activity::Unknown => {}
+            Activity::Stuck(..) | Activity::Busy | Activity::Unknown => {}
         }
         let repeats_mount_fault =
             has_mount_fault && matches!(error, Some(LoggedError::NoSpace | LoggedError::ReadOnlyFiles));

@@ -145,7 +145,7 @@ pub(super) fn for_slowness(
     activity: Activity,
 ) -> (String, String) {
     match activity {
-        Activity::Paused(cause, fix) | Activity::Waiting(cause, fix) => (cause, fix),
+        Activity::Stuck(cause, fix) | Activity::Waiting(cause, fix) => (cause, fix),
         Activity::Busy => for_busy_site(service, url),
         Activity::Unknown => (String::new(), slowness_advice(tables, service, dependencies)),
     }

@@ -19,8 +19,9 @@ const FASTCGI_PORT: u16 = 9000;
 
 /// The state of a failing site's tasks, from the nodes' reports.
 pub(super) enum Activity {
-    /// The site, or a server for which it waits, is paused. The texts are the cause and the fix.
-    Paused(String, String),
+    /// The site, or a server for which it waits, is paused or uses an address that no task has. That explains the
+    /// failure, whatever has changed. The texts are the cause and the fix.
+    Stuck(String, String),
     /// The site waits for a server. The texts are the cause and the fix.
     Waiting(String, String),
     /// The site waits for no server, and uses much CPU time.
@@ -61,8 +62,9 @@ pub(super) fn activity(
             causes.push(format!("Task {name} is paused."));
             let container = short_container_id(last.task.id);
             let fix = format!("On {}, run `shoal unpause {container}`.", host(tables, last));
-            Activity::Paused(causes.join(" "), fix)
+            Activity::Stuck(causes.join(" "), fix)
         }
+        (_, Some(fix)) if has_stale_address(tables, last) => Activity::Stuck(causes.join(" "), fix),
         (TaskLoad::Busy, None) => Activity::Busy,
         (TaskLoad::Idle | TaskLoad::Moderate, None) => Activity::Unknown,
         (load, Some(fix)) => {
@@ -81,6 +83,13 @@ pub(super) fn activity(
             Activity::Waiting(causes.join(" "), fixes.join(" "))
         }
     }
+}
+
+fn has_stale_address(tables: &Tables, link: &Link<'_>) -> bool {
+    let Some(PeerWait::Connection(address)) = link.wait() else {
+        return false;
+    };
+    matches!(peer_at(tables, link.task, address.ip()), Peer::Gone)
 }
 
 fn host(tables: &Tables, link: &Link<'_>) -> String {
@@ -142,7 +151,9 @@ fn describe_wait(
         Peer::Gone => (
             format!("{symptom} {address}, which no task has any more"),
             format!(
-                "So that it looks the address up again, run {}.",
+                "So that it looks the address up again, run {}. If the server has endpoint_mode: dnsrr, each of its \
+                 releases repeats this, so remove that setting. If the address is in the client's settings, replace it \
+                 with the service's name.",
                 restart_command(&link.service.spec.name)
             ),
         ),

@@ -173,6 +173,26 @@ fn each_wait_has_its_own_advice() {
 }
 
 #[test]
+fn an_address_that_no_task_has_is_the_only_cause_even_after_a_release() {
+    let mut swarm = chain_of_services();
+    swarm.wait(1000);
+    let api = attached("api", on_manager(in_stack("shop", "api", service("api:2", 1))));
+    swarm.release(api, false);
+    swarm.wait(30);
+    let wait = PeerWait::Connection(SocketAddr::from(([10, 9, 0, 200], 8000)));
+    let problem = fail_with(
+        &mut swarm,
+        ProbeFault::Timeout,
+        &[("shop_web", TaskLoad::Idle, Some(wait))],
+    );
+    assert!(
+        problem.fix.starts_with("So that it looks the address up"),
+        "{problem:?}"
+    );
+    assert!(!problem.fix.contains("rollback"), "{problem:?}");
+}
+
+#[test]
 fn a_wait_for_the_tasks_own_host_points_to_its_firewall() {
     let mut swarm = chain_of_services();
     let gateway = swarm.host.plane.tables().node(node()).unwrap().ingress_address.unwrap();
