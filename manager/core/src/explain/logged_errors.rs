@@ -28,7 +28,6 @@ const FOR_PRIVILEGED_PORT: &str =
 const FOR_QUERY_TIMEOUT: &str = "make the query faster, as with an index, or raise statement_timeout";
 const FOR_SEQUENCE_EXHAUSTED: &str = "change that sequence and its column to bigint";
 const FOR_MISSING_CODE: &str = "add the missing module or library to the image, or check the mount that should have it";
-const FOR_CONFIGURATION: &str = "correct the setting that the log names";
 const FOR_API_KEY: &str =
     "get a valid key from that provider, put it in the service's secret or variable, and deploy it";
 const FOR_API_QUOTA: &str = "raise the quota at that provider, or call it less often";
@@ -155,6 +154,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
             "set the variable that the log names with `shoal service update --env-add NAME=VALUE {name}`{}",
             in_compose_file(spec, "environment.NAME", "VALUE")
         ),
+        LoggedError::Configuration => for_configuration(spec),
         LoggedError::MissingFile => for_missing_file(spec),
         LoggedError::MissingSecret => for_missing_secret(spec),
         LoggedError::Unreachable => for_unreachable_server(spec, &restart),
@@ -186,7 +186,6 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::QueryTimeout => FOR_QUERY_TIMEOUT.to_owned(),
         LoggedError::SequenceExhausted => FOR_SEQUENCE_EXHAUSTED.to_owned(),
         LoggedError::MissingCode => FOR_MISSING_CODE.to_owned(),
-        LoggedError::Configuration => FOR_CONFIGURATION.to_owned(),
         LoggedError::ApiKey => FOR_API_KEY.to_owned(),
         LoggedError::ApiQuota => FOR_API_QUOTA.to_owned(),
         LoggedError::ApiFailure => FOR_API_FAILURE.to_owned(),
@@ -255,6 +254,18 @@ fn for_unreachable_server(spec: &ServiceSpec, restart: &str) -> String {
     }
     advice += "; if other machines reach it, look for a missing route with ip route on the task's node";
     format!("{advice}; if it is a service that has a new task, {restart} makes the client look it up again")
+}
+
+fn for_configuration(spec: &ServiceSpec) -> String {
+    let remedy = "correct the setting that the log names";
+    if local_mounts(&spec.task).next().is_none() {
+        return remedy.to_owned();
+    }
+    format!(
+        "{remedy}; if that file is in a volume, `shoal service run -it --entrypoint sh {}` gives you a shell there, even \
+         while the service is down",
+        spec.name
+    )
 }
 
 fn for_missing_file(spec: &ServiceSpec) -> String {

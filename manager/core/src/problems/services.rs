@@ -10,8 +10,8 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    HealthReport, Node, NodeId, RevisionState, Rule, RunEnd, RunOutcome, Service, ServiceId, ServiceMode, Severity,
-    Stage, Task, TaskReason, TaskState, Timestamp, UpdateState, Workload,
+    HealthReport, LoggedError, Node, NodeId, RevisionState, Rule, RunEnd, RunOutcome, Service, ServiceId, ServiceMode,
+    Severity, Stage, Task, TaskReason, TaskState, Timestamp, UpdateState, Workload,
 };
 use shoal_syntax::human::counted;
 use shoal_syntax::label::SCHEDULE_CONCURRENCY;
@@ -443,7 +443,9 @@ impl AvailabilityRules<'_> {
             .failed
             .iter()
             .any(|task| task.status.state != TaskState::Rejected);
-        if !has_run {
+        // Another service's release does not change this one's configuration.
+        let logged_error = self.slots.last_failed().and_then(last_logged_error);
+        if !has_run || logged_error == Some(LoggedError::Configuration) {
             return None;
         }
         let release = reverts::incomplete_revert(tables, service, since)

@@ -55,6 +55,8 @@ struct Swarm {
     worker_name: &'static str,
     /// An image whose tasks exit, whatever its name says.
     crashing_image: Option<&'static str>,
+    /// The image whose behaviour those tasks get.
+    crashes_like: &'static str,
 }
 
 impl Swarm {
@@ -73,6 +75,7 @@ impl Swarm {
             is_worker_up: true,
             worker_name: "two",
             crashing_image: None,
+            crashes_like: "crash",
         };
         swarm.connect();
         swarm.wait(20);
@@ -125,7 +128,7 @@ impl Swarm {
         let reports = tasks.filter_map(|task| {
             let mut image = task.spec.container.image.as_str();
             if self.crashing_image == Some(image) {
-                image = "crash";
+                image = self.crashes_like;
             }
             Some(TaskReport {
                 task: task.id,

@@ -17,6 +17,8 @@ pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
         LoggedError::DamagedData
     } else if image == "logs-and-lacks-a-file" {
         LoggedError::MissingFile
+    } else if image == "logs-and-is-misconfigured" {
+        LoggedError::Configuration
     } else if image == "logs-and-is-denied" {
         LoggedError::FilePermission
     } else {
@@ -305,4 +307,20 @@ fn services_that_lose_access_to_their_files_on_one_node_give_one_message() {
             "{records:#?}"
         );
     }
+}
+
+#[test]
+fn a_wrong_setting_in_a_volume_is_not_blamed_on_another_service_s_release() {
+    let mut swarm = Swarm::new();
+    swarm.release(with_volume(on_manager(in_stack("shop", "db", service("db", 1)))), false);
+    swarm.wait(1000);
+    swarm.release(in_stack("shop", "mailer", service("mailer", 1)), false);
+    swarm.wait(60);
+    swarm.crashing_image = Some("db");
+    swarm.crashes_like = "logs-and-is-misconfigured";
+    swarm.wait(200);
+    swarm.assert_outage("an error in a configuration file");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(!fix.contains("rollback"), "{fix}");
+    assert!(fix.contains("`shoal service run -it --entrypoint sh shop_db`"), "{fix}");
 }
