@@ -252,11 +252,16 @@ fn lesser_suspect(
 
 /// Returns the cause and the fix for a probe that gets status 403 or 404.
 fn missing_files(check: &Check<'_>, service: &Service, status: u16, onset: Timestamp) -> Option<(String, String)> {
+    let in_volume = files_in_volume(check.tables, service);
+    let in_mounts = || {
+        let on_host = mounted_files(check.tables, service, status)?;
+        Some(join(in_volume.iter().cloned().chain([on_host]).collect()))
+    };
     mount_cause(check, service, &[])
         .or_else(|| logged_cause(check, service, &[], Some(onset)).map(|logged| (logged.cause, logged.fix)))
-        .or_else(|| mounted_files(check.tables, service, status))
+        .or_else(in_mounts)
         .or_else(|| replaced_container(check.tables, service, onset))
-        .or_else(|| files_in_volume(check.tables, service))
+        .or(in_volume)
 }
 
 /// Adds the general advice for the kind of failure, and names a sign-in service that may be at fault.

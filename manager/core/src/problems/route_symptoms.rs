@@ -28,8 +28,8 @@ const PROBE_SLOW_SECONDS_MAX: u64 = 300;
 const FORBIDDEN: u16 = 403;
 const UNAVAILABLE: u16 = 503;
 
-const END_MAINTENANCE_MODE: &str = "Open the site, because a program also gives status 503 in its own maintenance mode, \
-    which an interrupted update can leave on. End that as its manual says, as by deleting WordPress's file .maintenance.";
+const END_MAINTENANCE_MODE: &str = "Visit the site to see whether the program is in its own maintenance mode, which an \
+    interrupted update can leave on. End that as its manual says, as by deleting WordPress's file .maintenance.";
 
 /// Returns the advice for a fault that a restart of the site would not repair.
 pub(super) fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault) -> Option<String> {
@@ -124,12 +124,21 @@ pub(super) fn mounted_files(tables: &Tables, service: &Service, status: u16) -> 
 /// Like [`mounted_files`], for a site that may serve files from a volume.
 pub(super) fn files_in_volume(tables: &Tables, service: &Service) -> Option<(String, String)> {
     let is_plain = |path: &str| is_safe_to_paste(path) && !path.contains(' ');
-    let mount = local_mounts(&service.spec.task).find(|mount| is_plain(mount.target))?;
+    let mut targets: Vec<&str> = local_mounts(&service.spec.task).map(|mount| mount.target).collect();
+    targets.retain(|target| is_plain(target));
+    targets.truncate(DEPENDENCIES_NAMED_MAX);
+    if targets.is_empty() {
+        return None;
+    }
+    let cause = format!(
+        "Files or links may be missing from its volume at {}, which a restart leaves as it is.",
+        targets.join(" or ")
+    );
     let name = &service.spec.name;
-    let target = mount.target;
-    let cause = format!("Files or links may be missing from its volume at {target}, which a restart leaves as it is.");
-    let mut fix =
-        format!("Check them with `shoal service exec {name} ls -lL {target}`, and put back any that are gone.");
+    let mut fix = format!(
+        "Check them with `shoal service exec {name} ls -lL {}`, and put back any that are gone.",
+        targets.join(" ")
+    );
     if let Some(restore) = for_damaged_files(tables, name, 1, None) {
         fix = format!("{fix} {}", sentence(&restore));
     }

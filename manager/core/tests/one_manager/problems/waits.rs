@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    ControlRequest, HealthReport, IpamConfig, LoggedError, MainClient, NetworkSpec, PeerWait, ProbeFault, ProbeFinding,
-    Problem, ServiceSpec, Task, TaskActivity, TaskLoad, short_container_id,
+    ControlRequest, HealthReport, IpamConfig, LoggedError, MainClient, Mount, MountKind, NetworkSpec, PeerWait,
+    ProbeFault, ProbeFinding, Problem, ServiceSpec, Task, TaskActivity, TaskLoad, short_container_id,
 };
 
 use super::advice::probed;
@@ -298,11 +298,28 @@ fn status_503_may_be_the_program_s_maintenance_mode() {
 
 #[test]
 fn status_404_may_mean_that_files_are_gone_from_a_volume() {
-    let mut swarm = chain_with(|spec| *spec = with_volume(spec.clone()));
+    let mut swarm = chain_with(|spec| {
+        *spec = with_volume(spec.clone());
+        let volume = MountKind::Volume {
+            source: "www".to_owned(),
+            options: Default::default(),
+        };
+        let settings = MountKind::Bind {
+            source: "/srv/settings".to_owned(),
+            options: Default::default(),
+        };
+        let mounts = &mut spec.task.container.mounts;
+        mounts.extend([Mount::new(volume, "/www"), Mount::new(settings, "/settings")]);
+    });
     swarm.wait(1000);
     let problem = fail_with(&mut swarm, ProbeFault::Status(404), &[]);
     let command = problem.fix.split('`').nth(1);
-    assert_eq!(command, Some("shoal service exec shop_web ls -lL /data"), "{problem:?}");
+    assert_eq!(
+        command,
+        Some("shoal service exec shop_web ls -lL /data /www"),
+        "{problem:?}"
+    );
+    assert!(problem.cause.contains("/srv/settings"), "{problem:?}");
 }
 
 #[test]
