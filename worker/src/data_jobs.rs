@@ -77,6 +77,7 @@ impl JobRunner {
             swarm_state,
             containers,
             snapshots: Semaphore::new(SNAPSHOTS_AT_ONCE),
+            is_leader_confirmed: watch::Sender::new(false),
         });
         Self {
             node,
@@ -114,6 +115,10 @@ impl DataJobs for JobRunner {
         if let Some(job) = self.jobs.borrow().get(&id) {
             job.stop();
         }
+    }
+
+    fn set_leader_confirmed(&self, is_confirmed: bool) {
+        self.resources.is_leader_confirmed.send_replace(is_confirmed);
     }
 }
 

@@ -476,6 +476,8 @@ impl BackupRun<'_> {
     /// Removes the backups that have all of these tags, and that no rule keeps.
     fn apply_retention(&self, tags: &[String]) -> Result<(), StepError> {
         let Self { job, restic, .. } = self;
+        // A node that is cut off may still reach the storage, while another node restores one of these backups.
+        job.wait_for_leader()?;
         let mut forget = restic.command(&[
             "forget",
             "--prune",

@@ -13,7 +13,7 @@ use shoal_proto::model::{DataJobAssignment, DataJobId, LocalImage, Tree};
 use shoal_transfer::Progress;
 use shoal_volume::Volumes;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::copies::{Copies, LockedDirectory};
@@ -69,6 +69,7 @@ pub(super) struct JobResources {
     pub(super) containers: TaskContainers,
     /// Limits the snapshots that are taken at once.
     pub(super) snapshots: Semaphore,
+    pub(super) is_leader_confirmed: watch::Sender<bool>,
 }
 
 #[derive(Debug)]
@@ -136,6 +137,17 @@ impl Job {
     /// Blocks until the future is ready or the job is cancelled.
     pub(super) fn wait<T>(&self, future: impl Future<Output = T>) -> io::Result<T> {
         Handle::current().block_on(unless_cancelled(&self.cancel, future))
+    }
+
+    /// Blocks while the node has no confirmed leader, and so cannot know whether the job is still wanted.
+    pub(super) fn wait_for_leader(&self) -> io::Result<()> {
+        let mut is_confirmed = self.resources.is_leader_confirmed.subscribe();
+        if !*is_confirmed.borrow() {
+            let subject = &self.assignment.subject;
+            tracing::warn!(subject, "a data job waits until this node has a leader");
+        }
+        // The job's resources own the sender, so the channel stays open.
+        self.wait(async { drop(is_confirmed.wait_for(|is_confirmed| *is_confirmed).await) })
     }
 
     pub(super) fn lock_copy(&self, copy: DataJobId) -> io::Result<LockedDirectory> {

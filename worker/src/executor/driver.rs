@@ -394,6 +394,8 @@ impl Driver {
         for action in ready {
             self.dispatch(action);
         }
+        // This follows the actions, which cancel the jobs that a new session's assignments lack.
+        self.data_jobs.set_leader_confirmed(self.core.is_leader_confirmed());
         self.start_synced_save();
     }
 

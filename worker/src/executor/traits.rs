@@ -190,4 +190,7 @@ pub(crate) trait DataJobs: Debug + Send + Sync {
 
     /// Makes a job end soon. Its future still yields a result.
     fn cancel(&self, id: DataJobId);
+
+    /// Says whether the node has a confirmed leader. Without one, no job removes backups.
+    fn set_leader_confirmed(&self, is_confirmed: bool);
 }

@@ -32,4 +32,6 @@ impl DataJobs for NoMoves {
     fn cancel(&self, id: DataJobId) {
         panic!("unexpected data job {id}")
     }
+
+    fn set_leader_confirmed(&self, _: bool) {}
 }

@@ -224,6 +224,43 @@ fn no_good_backup_is_given_up() {
 }
 
 #[test]
+fn a_node_that_is_cut_off_removes_no_backup() {
+    let swarm = Swarm::new(Client::Docker, 1, 1);
+    let manager = &swarm.hosts[0];
+    let worker = &swarm.hosts[1];
+    start(&swarm, "-l shoal.backup.keep=1");
+    let command = "shoal.backup.command=while [ -e /data/pause ]; do touch /data/paused; sleep 0.2; done";
+    for label in [command, "shoal.backup.schedule=* * * * *"] {
+        swarm
+            .cli(0, &["service", "update", "-d", "--label-add", label, "app"])
+            .ok();
+    }
+    manager.wait_backup_status("app.1", |slot| !slot["Backup"].is_null());
+    let data = worker.data_root().join("volumes/data/_data");
+    fs::write(data.join("pause"), "").unwrap();
+    wait_until_eq("a backup is paused", TIMEOUT * 2, &true, || {
+        data.join("paused").exists()
+    });
+
+    let count_in_log = |text: &str| fs::read_to_string(worker.log()).unwrap().matches(text).count();
+    let lost_sessions = count_in_log("no session with the manager");
+    worker.partition();
+    wait_until_eq("the session has ended", TIMEOUT, &true, || {
+        count_in_log("no session with the manager") > lost_sessions
+    });
+    fs::remove_file(data.join("pause")).unwrap();
+    wait_until_eq("retention waits", TIMEOUT, &1, || {
+        count_in_log("waits until this node has a leader")
+    });
+    let snapshots = swarm.directory().join("repository/snapshots");
+    let count_backups = || fs::read_dir(&snapshots).unwrap().count();
+    assert_eq!(count_backups(), 2);
+
+    worker.heal();
+    wait_until_eq("the number of backups", TIMEOUT * 3, &1, count_backups);
+}
+
+#[test]
 fn a_directory_that_has_lost_its_mount_begins_no_series() {
     let swarm = Swarm::new(Client::Docker, 1, 1);
     let manager = &swarm.hosts[0];

@@ -8,6 +8,12 @@ use crate::outputs::Outputs;
 use crate::task::TaskMachine;
 
 impl WorkerCore {
+    /// Returns whether this node would learn that the managers have withdrawn one of its data jobs.
+    #[must_use]
+    pub fn is_leader_confirmed(&self) -> bool {
+        self.moves.is_leader_confirmed()
+    }
+
     pub(super) fn step_data_jobs(&mut self, out: &mut Outputs) {
         if self.moves.is_leader_confirmed() {
             out.actions.extend(self.data_jobs.step(out.now));
