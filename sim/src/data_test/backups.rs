@@ -470,6 +470,33 @@ fn retention_removes_nothing_after_a_failed_restore_even_if_another_succeeds() {
     assert_eq!(next_retention(&mut swarm, "db"), ["within=100y"]);
 }
 
+#[test]
+fn the_restore_of_one_replica_stops_the_retention_of_another() {
+    let every_minute = [("shoal.backup.schedule", "* * * * *"), ("shoal.backup.keep", "1")];
+    let mut spec = labelled(&[BACKUPS, &every_minute].concat());
+    spec.task.container.mounts = vec![mount(PER_SLOT, "/data")];
+    let mut swarm = start(9, spec, "");
+    swarm.update(|spec| spec.mode = ServiceMode::Replicated { replicas: 2 });
+    swarm.run_for(seconds(150));
+    assert_eq!(next_retention(&mut swarm, "db"), ["last=1"]);
+    let running_job = |swarm: &Swarm| backup_record(swarm)?.job(Activity::Backup).map(|job| job.id);
+    let stopped = running_job(&swarm);
+    let restore = ControlRequest::RequestBackupAction {
+        reference: "db.2".to_owned(),
+        request: RESTORE,
+    };
+    swarm.request(restore).unwrap();
+    assert_ne!(running_job(&swarm), stopped);
+    swarm.wait_until("the restore ends", |swarm| {
+        let restored = swarm.tables().unwrap().backup_record_of("db", 2).unwrap();
+        if restored.switch.is_none() {
+            return true;
+        }
+        assert_ne!(running_retention(swarm, "db"), Some(vec!["last=1".to_owned()]));
+        false
+    });
+}
+
 fn backup_failures(swarm: &Swarm) -> u32 {
     backup_record(swarm).unwrap().outcomes[&Activity::Backup].failures
 }

@@ -211,8 +211,9 @@ pub(crate) fn apply(
     Ok(ControlReply::BackupRecords(views.collect()))
 }
 
-/// Stops the scheduled backups that other services are making of the data that is being restored. Their nodes already
-/// have the rules of retention, and their repositories may be the only ones that can be read.
+/// Stops the scheduled backups of the restored service's other replicas, and those that other services are making of
+/// its data. Their nodes already have the rules of retention, and their repositories may be the only ones that can be
+/// read.
 fn stop_backups_of_same_data(pending: &mut PendingState, random: &mut Random, restored: BackupRecordId) {
     let tables = pending.tables();
     let Some(restored) = tables.backup_record(restored) else {
@@ -220,8 +221,9 @@ fn stop_backups_of_same_data(pending: &mut PendingState, random: &mut Random, re
     };
     let mut ids = Vec::new();
     for other in tables.backup_records() {
-        let has_same_data = other.jobs.iter().any(|job| is_restoring(restored, &job.trees));
-        if has_same_data && other.id != restored.id && other.home == restored.home {
+        let has_same_data = other.jobs.iter().any(|job| is_restoring(restored, other, &job.trees));
+        let is_related = other.service == restored.service || other.home == restored.home;
+        if has_same_data && is_related && other.id != restored.id {
             ids.push(other.id);
         }
     }

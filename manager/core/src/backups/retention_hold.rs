@@ -40,13 +40,16 @@ pub(super) fn held_since(tables: &Tables, record: &BackupRecord, trees: &[Tree])
 
 /// Returns whether retention must spare the record's backups of these trees.
 pub(super) fn is_held(tables: &Tables, record: &BackupRecord, trees: &[Tree]) -> bool {
-    tables.backup_records().any(|other| is_restoring(other, trees)) || held_since(tables, record, trees).is_some()
+    let has_restore = tables.backup_records().any(|other| is_restoring(other, record, trees));
+    has_restore || held_since(tables, record, trees).is_some()
 }
 
-/// Returns whether the record's restore is to replace one of these trees.
-pub(super) fn is_restoring(record: &BackupRecord, trees: &[Tree]) -> bool {
-    let Some(switch) = &record.switch else { return false };
-    switch.cause == SwitchCause::Restore && overlap(&switch.point.trees, trees)
+/// Returns whether `restored` has a restore of one of these trees, or of any replica of the record's service. The
+/// replicas share a repository, and the user may restore each in turn.
+pub(super) fn is_restoring(restored: &BackupRecord, record: &BackupRecord, trees: &[Tree]) -> bool {
+    let Some(switch) = &restored.switch else { return false };
+    let has_same_data = restored.service == record.service || overlap(&switch.point.trees, trees);
+    switch.cause == SwitchCause::Restore && has_same_data
 }
 
 fn overlap(trees: &[Tree], others: &[Tree]) -> bool {
