@@ -196,8 +196,14 @@ fn a_restore_does_not_choose_the_first_backup_after_a_pause() {
 
 #[test]
 fn the_first_backup_after_a_pause_removes_none_of_the_earlier_ones() {
-    let swarm = start_first_backup_after_a_pause();
+    let mut swarm = start_first_backup_after_a_pause();
     assert_eq!(running_retention(&swarm, "db").unwrap(), ["within=100y"]);
+    backup_request(&mut swarm, BackupAction::Cancel).unwrap();
+    swarm.update(|spec| {
+        let schedule = ("shoal.backup.schedule".to_owned(), "* * * * *".to_owned());
+        spec.labels.extend([schedule]);
+    });
+    assert_eq!(next_retention(&mut swarm, "db"), ["within=100y"]);
 }
 
 /// The second member is `app`, which is backed up every minute.

@@ -3,7 +3,7 @@
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Activity, BackupRecord, DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, LostDataState, NodeId,
+    BackupRecord, DataIdentities, DataJob, DataJobAssignment, DataJobId, DataWork, LostDataState, NodeId,
     RecoveryLimits, Repository, SnapshotOptions, Tree,
 };
 use shoal_syntax::label::{BACKUP_SECRET, BACKUP_TO};
@@ -132,7 +132,7 @@ fn job_repository(tables: &Tables, record: &BackupRecord, job: &DataJob) -> Opti
         repository.keep.clear();
     }
     // The first backup in a location begins at once, before the user can restore one that is already there.
-    let is_first = !record.outcomes.contains_key(&Activity::Backup);
+    let is_first = record.backup.is_none();
     if !repository.keep.is_empty() && (is_first || is_held(tables, record, &job.trees)) {
         repository.keep = vec![KEEP_ALL.to_owned()];
     }
