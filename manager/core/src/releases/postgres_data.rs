@@ -9,7 +9,7 @@ use shoal_proto::model::{Mount, MountKind, ServiceSpec};
 const USUAL_DIRECTORY: &str = "/var/lib/postgresql/data";
 
 /// Returns a clause if the data directory is no longer the one in the same volume or host path.
-pub(super) fn moved_data(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
+pub(crate) fn moved_data(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
     let old = data_directory(before)?;
     let new = data_directory(after)?;
     if old == new {
@@ -27,6 +27,14 @@ pub(super) fn moved_data(before: &ServiceSpec, after: &ServiceSpec) -> Option<St
         new.display(),
         old.display()
     ))
+}
+
+/// Returns whether the data directory has moved with this mount, so that it has the same files.
+pub(super) fn follows_mount(before: &ServiceSpec, after: &ServiceSpec, mount: &Mount) -> bool {
+    let old = data_directory(before).and_then(|directory| stored_in(before, directory));
+    let is_in_mount = old.is_some_and(|(old_mount, _)| old_mount == mount);
+    let has_moved = data_directory(after).is_some_and(|new| Some(new) != data_directory(before));
+    is_in_mount && has_moved && moved_data(before, after).is_none()
 }
 
 /// Returns `None` if only the image knows the directory.
@@ -60,6 +68,7 @@ mod tests {
     use shoal_proto::model::VolumeOptions;
 
     use super::*;
+    use crate::releases::replaced_volumes::replaced_volumes;
 
     fn database(target: &str, directory: Option<&str>) -> ServiceSpec {
         let kind = MountKind::Volume {
@@ -83,6 +92,16 @@ mod tests {
         assert!(inside.contains("only if you have copied it"), "{inside}");
         assert_eq!(change(USUAL_DIRECTORY, "/var/lib/postgresql/data/"), None);
         assert_eq!(change("/data", "/data"), None);
+    }
+
+    #[test]
+    fn a_volume_may_move_together_with_the_directory() {
+        let before = database(USUAL_DIRECTORY, None);
+        let after = database("/data", Some("/data"));
+        assert_eq!(replaced_volumes(&before, &after), [""; 0]);
+        assert_eq!(replaced_volumes(&after, &before), [""; 0]);
+        assert_eq!(replaced_volumes(&before, &database("/data", None)).len(), 1);
+        assert_eq!(replaced_volumes(&after, &database("/rows", Some("/data"))).len(), 1);
     }
 
     #[test]

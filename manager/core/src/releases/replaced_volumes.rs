@@ -5,7 +5,7 @@
 use shoal_proto::model::{Mount, MountKind, ServiceSpec};
 use shoal_syntax::label::FILL_FROM;
 
-use super::postgres_data::moved_data;
+use super::postgres_data::{follows_mount, moved_data};
 use crate::store::mounts::{is_per_task, written_volumes};
 
 /// Returns one clause for each such volume. If there is none, the data may have left its volume instead.
@@ -25,6 +25,9 @@ pub(crate) fn replaced_volumes(before: &ServiceSpec, after: &ServiceSpec) -> Vec
             ));
         }
         let Some(old) = named_volume(mount) else { continue };
+        if follows_mount(before, after, mount) {
+            continue;
+        }
         let moved = mounts_after.iter().find(|other| named_volume(other) == Some(old));
         if successor.is_none_or(Mount::replaces_anonymous)
             && let Some(moved) = moved
