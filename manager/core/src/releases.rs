@@ -21,7 +21,7 @@ mod internal_networks;
 mod judged_routes;
 mod newer_data;
 pub(crate) mod one_off;
-mod postgres_data;
+pub(crate) mod postgres_data;
 pub(crate) mod probed_sites;
 mod progress;
 pub(crate) mod replaced_volumes;

@@ -599,6 +599,22 @@ fn a_release_that_moves_postgresql_out_of_its_volume_is_announced_and_its_repair
 }
 
 #[test]
+fn an_update_that_moves_postgresql_out_of_its_volume_is_announced() {
+    let mut swarm = Swarm::new();
+    let mut spec = with_volume(service("web", 1));
+    spec.task.container.env = vec!["PGDATA=/data/db".to_owned()];
+    swarm.create(spec);
+    edit_web(&mut swarm, |spec| {
+        spec.task.container.env = vec!["PGDATA=/srv/db".to_owned()]
+    });
+    swarm.wait(60);
+    let mut records = swarm.records(true);
+    records.retain(|record| record.problem.title.contains("no longer has its earlier data"));
+    assert_eq!(records.len(), 1, "{records:#?}");
+    assert!(records[0].problem.fix.contains("`shoal service rollback web`"));
+}
+
+#[test]
 fn a_release_warns_if_it_takes_a_volume_away() {
     let mut swarm = Swarm::new();
     let writer = database("db", "db:1", 1);
