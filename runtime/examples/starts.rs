@@ -62,11 +62,10 @@ impl Bench {
     fn new(directory: &Path) -> Self {
         let binary = std::env::current_exe()
             .unwrap()
-            .parent()
-            .unwrap()
-            .parent()
-            .unwrap()
-            .join("shoal-runtime");
+            .ancestors()
+            .map(|directory| directory.join("shoal-runtime"))
+            .find(|binary| binary.is_file())
+            .unwrap();
         let mut options = KeeperOptions::in_directory(binary, directory.join("run"));
         options.cgroup_parent = format!("/shoal-bench-{}", std::process::id());
         let keeper = Keeper::launch(options.clone()).unwrap();

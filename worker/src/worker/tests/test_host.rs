@@ -250,13 +250,11 @@ impl RunningWorker {
 /// The runtime binary in the same target directory as the test.
 fn runtime_binary() -> PathBuf {
     let tests = std::env::current_exe().unwrap();
-    let binary = tests.parent().unwrap().parent().unwrap().join("shoal-runtime");
-    assert!(
-        binary.exists(),
-        "{} is missing: run `cargo build -p shoal-runtime`",
-        binary.display()
-    );
-    binary
+    tests
+        .ancestors()
+        .map(|directory| directory.join("shoal-runtime"))
+        .find(|binary| binary.is_file())
+        .expect("shoal-runtime is not built: run `cargo build -p shoal-runtime`")
 }
 
 /// A `docker save` archive with one layer that contains `/probe`.
