@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs what the tests need, then runs them all: format, lints, units, golden scripts, simulation, clusters of real
-# daemons, and the dashboard in Chromium. As root, on a fresh Debian 12 or Ubuntu host with Rust.
+# daemons, and the dashboard in Chromium. As root, on a fresh Debian 12 or Ubuntu host with Rust and Node.js.
 #
 # With --quick, runs only the format check, Clippy and the fast tests that need no privileges (see
 # tests/scripts/quick-filter.sh). It installs nothing, and shares its build artifacts with the full run.

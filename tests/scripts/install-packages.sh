@@ -6,7 +6,7 @@ missing=()
 for pair in cc:gcc cc:libc6-dev docker-registry:docker-registry docker:docker.io dockerd:docker.io ip:iproute2 nft:nftables \
     iptables:iptables curl:curl cfssl:golang-cfssl strace:strace python3:python3 openssl:openssl \
     shellcheck:shellcheck clang-14:clang-14 modprobe:kmod script:bsdutils jq:jq ps:procps podman:podman conmon:conmon \
-    crun:crun runc:runc rclone:rclone fusermount3:fuse3 prometheus:prometheus node:nodejs npm:npm chromium:chromium \
+    crun:crun runc:runc rclone:rclone fusermount3:fuse3 prometheus:prometheus chromium:chromium \
     git:git ssh-agent:openssh-client pebble:pebble restic:restic rsync:rsync mkfs.xfs:xfsprogs mkfs.btrfs:btrfs-progs \
     htpasswd:apache2-utils nginx:nginx-light rpmbuild:rpm knotd:knot kdig:knot-dnsutils; do
     PATH=$PATH:/usr/sbin:/sbin command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")

@@ -5,7 +5,6 @@
 /** @import {Problem, Service, Subject} from './types.js' */
 
 import { seconds } from './format.js';
-import { groupBy } from './group-by.js';
 import { load } from './resource.js';
 import { store } from './store.js';
 
@@ -103,7 +102,7 @@ export function ruleName({ Rule }) {
  * @param {Problem[]} problems
  */
 export function condense(problems) {
-  const groups = groupBy(problems, (problem) => {
+  const groups = Map.groupBy(problems, (problem) => {
     const { Rule, Severity, State, Subject, Cause, SilencedUntil } = problem;
     if (Subject.Kind !== 'node' && Subject.Kind !== 'service') return problem;
     return JSON.stringify([Rule, Severity, State === 'recovering', Cause, SilencedUntil]);
