@@ -20,7 +20,7 @@ permissions:
   contents: read
 
 env:
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   test:
@@ -29,13 +29,16 @@ jobs:
     # The tests compare Shoal with Debian 12's dockerd, and their daemons need namespaces, cgroups, kernel modules and a
     # /tmp that is not an overlay.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns host --volume /tmp --volume /lib/modules:/lib/modules:ro
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - run: git config --global --add safe.directory "$PWD"
       - run: tests/run.sh
@@ -128,7 +131,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns host --shm-size 1g --volume /tmp --volume /lib/modules:/lib/modules:ro
     steps:
       - uses: actions/checkout@v5
@@ -150,6 +153,9 @@ jobs:
       # Artifacts do not keep file modes.
       - run: chmod +x target/dist/install-shoal.sh
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - run: git config --global --add safe.directory "$PWD"
       - run: tests/release.sh --release target/dist "$SUITE"

@@ -39,7 +39,6 @@ const EXEC_ROOT_DIRECTORIES: &[&str] = &[
 const EXEC_ROOT_FILES: &[&str] = &["data-root", "format-version", "shoald.lock"];
 
 /// Cleans up after the daemon that has these settings, which must not be running.
-#[must_use]
 pub fn cleanup(settings: &Settings) -> ExitCode {
     match run(settings) {
         Ok(()) => ExitCode::SUCCESS,

@@ -31,7 +31,6 @@ const FREE_SPACE: &str = "'shoal system df -v' on that host shows what uses the 
                           prune -a', move a service away with 'shoal service move', or enlarge the disk";
 
 /// Runs `shoald doctor`, which prints the checks as JSON for `shoal doctor`.
-#[must_use]
 pub fn doctor(settings: &Settings) -> ExitCode {
     let report = DoctorReport {
         checks: host_checks(settings),

@@ -23,16 +23,11 @@ impl Digest {
     /// Hashes bytes and their length.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.word(bytes.len() as u64);
-        let mut chunks = bytes.chunks_exact(8);
-        for chunk in &mut chunks {
+        let (chunks, remainder) = bytes.as_chunks::<8>();
+        for chunk in chunks {
             self.word(chunk.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)));
         }
-        self.word(
-            chunks
-                .remainder()
-                .iter()
-                .fold(1, |word, byte| word << 8 | u64::from(*byte)),
-        );
+        self.word(remainder.iter().fold(1, |word, byte| word << 8 | u64::from(*byte)));
     }
 
     /// Returns the finalized digest so far.

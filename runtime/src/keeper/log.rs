@@ -182,7 +182,7 @@ fn next_entry(bytes: &[u8]) -> Option<(usize, bool)> {
 /// Returns a file's size and whether it ends inside an entry.
 fn inspect_end(file: &File) -> io::Result<(u64, bool)> {
     let size = file.metadata()?.len();
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if size > 0 {
         file.read_exact_at(&mut last, size - 1)?;
     }

@@ -215,7 +215,7 @@ fn add_socket_activation_variables(spec: &mut Spec, sockets: u16) {
 fn creates_pid_namespace(spec: &Spec) -> bool {
     let Some(linux) = spec.linux() else { return false };
     linux.namespaces().iter().flatten().any(|namespace| {
-        let is_new = namespace.path().as_ref().is_none_or(|path| path == "");
+        let is_new = namespace.path().as_ref().is_none_or(|path| path.is_empty());
         namespace.typ() == LinuxNamespaceType::Pid && is_new
     })
 }

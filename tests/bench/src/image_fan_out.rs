@@ -1,7 +1,5 @@
 //! The time until five nodes run an image that none of them has, from a registry behind a slow link.
 
-#![expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
-
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::time::Instant;

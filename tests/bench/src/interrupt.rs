@@ -22,20 +22,12 @@ pub(crate) fn watch() {
     WATCHING.call_once(|| {
         let (ready, installed) = mpsc::channel();
         std::thread::spawn(move || {
-            #[expect(
-                clippy::expect_used,
-                reason = "a benchmark must not start if it cannot be interrupted"
-            )]
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_io()
                 .build()
                 .expect("failed to create a Tokio runtime");
             runtime.block_on(record_signals(ready));
         });
-        #[expect(
-            clippy::expect_used,
-            reason = "a benchmark must not start if it cannot be interrupted"
-        )]
         installed.recv().expect("failed to install signal handlers");
     });
 }

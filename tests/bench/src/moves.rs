@@ -2,8 +2,6 @@
 //!
 //! The container changes 1% of the volume just before it exits, so the final pass has to send all of the changes.
 
-#![expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
-
 use std::time::Instant;
 
 use shoal_cluster_tests::{Client, Engine, Host, Swarm, wait_for};

@@ -1,8 +1,6 @@
 //! The OCI runtime benchmark: `run` of `/bin/true`, taking turns with Debian's crun and runc, and a check that many
 //! runs leave nothing behind.
 
-#![expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::fd::AsFd;

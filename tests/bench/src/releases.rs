@@ -1,5 +1,4 @@
 //! The time to deploy an unchanged project or a small change, and how the manager's work grows with the size of a release.
-#![expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
 
 use std::fs;
 use std::time::Instant;

@@ -1,7 +1,5 @@
 //! Measures what a standby copy costs PostgreSQL with 1 GB of data under pgbench, and how long its failover takes.
 
-#![expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
-
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::time::Instant;

@@ -5,8 +5,6 @@
 //! imports no Shoal crate and runs the binaries as a user would. Resources are released on drop, even if the test
 //! fails. Leftovers of a killed run are found by name and removed by the next run.
 
-#![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
-
 mod api;
 mod backups;
 mod cleanup;

@@ -109,10 +109,8 @@ pub fn forged_vxlan(vni: u32, from: [u8; 4], to: [u8; 4], port: u16, data: &[u8]
     header.extend_from_slice(&[0, 0, 0x40, 0, 64, 17, 0, 0]);
     header.extend_from_slice(&from);
     header.extend_from_slice(&to);
-    let mut sum: u32 = header
-        .chunks_exact(2)
-        .map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])))
-        .sum();
+    let (pairs, _) = header.as_chunks();
+    let mut sum: u32 = pairs.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum();
     sum = (sum & 0xffff) + (sum >> 16);
     let sum = !(((sum & 0xffff) + (sum >> 16)) as u16);
     header[10..12].copy_from_slice(&sum.to_be_bytes());

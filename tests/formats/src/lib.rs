@@ -2,8 +2,6 @@
 //!
 //! Tests of public types are in this crate. Tests of private types are in the `formats` modules of the other crates.
 
-#![expect(clippy::expect_used, reason = "a test that cannot read its fixture has failed")]
-
 mod encoding;
 mod files;
 mod samples;

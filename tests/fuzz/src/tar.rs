@@ -50,10 +50,8 @@ fn read(archive: &[u8]) -> Result<Vec<(Entry, Vec<u8>)>, TarError> {
 
 fn with_checksums(input: &[u8]) -> Vec<u8> {
     let mut archive = input.to_vec();
-    for block in archive
-        .chunks_exact_mut(BLOCK)
-        .filter(|block| block[257..].starts_with(b"ustar"))
-    {
+    let (blocks, _) = archive.as_chunks_mut::<BLOCK>();
+    for block in blocks.iter_mut().filter(|block| block[257..].starts_with(b"ustar")) {
         block[148..156].fill(b' ');
         let sum: u32 = block.iter().copied().map(u32::from).sum();
         block[148..155].copy_from_slice(format!("{sum:06o}\0").as_bytes());

@@ -40,7 +40,6 @@ impl Source {
 /// Returns the workspace root, which is two directories above this crate.
 #[must_use]
 fn root() -> &'static Path {
-    #[expect(clippy::expect_used, reason = "this crate is at tests/tidy")]
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .ancestors()
         .nth(2)
@@ -52,7 +51,6 @@ fn root() -> &'static Path {
 /// # Panics
 /// Panics if a directory or file cannot be read.
 #[must_use]
-#[expect(clippy::expect_used, reason = "a rule that cannot be checked has failed")]
 pub fn workspace_sources() -> Vec<Source> {
     let mut directories = vec![root().to_owned()];
     let mut sources = Vec::new();

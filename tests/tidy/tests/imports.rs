@@ -1,7 +1,5 @@
 //! Enforces which crates may depend on which, as listed in [`ALLOWED_DEPENDENCIES`].
 
-#![expect(clippy::unwrap_used, reason = "a rule that cannot be checked has failed")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;

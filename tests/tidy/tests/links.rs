@@ -2,8 +2,6 @@
 //! heading, that the managers advise only commands that have a page, that the indexes link to every page, and that
 //! the tutorial stays short.
 
-#![expect(clippy::unwrap_used, reason = "a rule that cannot be checked has failed")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -339,6 +339,10 @@ impl Lease {
         Ok(Connection(Sender::Http1(sender)))
     }
 
+    #[expect(
+        clippy::result_large_err,
+        reason = "hyper's error returns the request, so that it can be retried"
+    )]
     pub(crate) async fn send(
         &mut self,
         connection: Connection,

@@ -174,8 +174,8 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         // Skip whole blocks of `JUMP` smaller keys, and then scan one block. Such a jump search has no dependent memory
         // loads, so it takes half the time of a binary search.
         const JUMP: usize = CHUNK_ENTRIES.isqrt();
-        let blocks = found.entries.chunks_exact(JUMP);
-        let skipped_blocks = blocks.take_while(|block| block[JUMP - 1].0 < *key).count();
+        let (blocks, _) = found.entries.as_chunks::<JUMP>();
+        let skipped_blocks = blocks.iter().take_while(|block| block[JUMP - 1].0 < *key).count();
         let block_start = skipped_blocks * JUMP;
         let rest = &found.entries[block_start..];
         let offset = block_start + rest.iter().take_while(|(other, _)| other < key).count();

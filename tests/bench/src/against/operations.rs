@@ -2,8 +2,6 @@
 //!
 //! They use each build's own client, because the start of `docker` would hide much of a difference.
 
-#![expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
-
 use std::fs;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};

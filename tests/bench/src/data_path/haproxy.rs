@@ -27,7 +27,6 @@ impl Proxy {
         };
         let config = testbed.directory().join("haproxy.cfg");
         let text = config_text(&target.host_server_addresses(&backend, Port::Byte));
-        #[expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
         std::fs::write(&config, text).expect("failed to write the HAProxy configuration");
         let mut command = testbed.swarm.hosts[host].command("haproxy");
         command.args(["-db", "-f"]).arg(&config);

@@ -126,14 +126,12 @@ pub(super) struct BackgroundProcess {
 impl BackgroundProcess {
     /// Starts the command with stdout redirected to the file `output`.
     pub(super) fn start(command: &mut Command, output: PathBuf) -> Self {
-        #[expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
         let file = File::create(&output).expect("failed to create the output file");
         let child = command
             .stdin(Stdio::piped())
             .stdout(file)
             .stderr(Stdio::inherit())
             .spawn();
-        #[expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
         Self {
             child: child.expect("failed to start the program"),
             output,

@@ -66,10 +66,9 @@ fn run_updates(testbed: &Testbed, case: &UpdateCase, (updates, rate): (usize, u3
         &[&flags[..], &["--update-monitor", "100ms"]].concat(),
         case.replicas,
     );
-    for host in 0..super::testbed::HOSTS {
+    for host in &testbed.swarm.hosts[..super::testbed::HOSTS] {
         wait_for("the port responds on every host", UPDATE_MAX, || {
-            let address = testbed.swarm.hosts[host].address();
-            testbed.swarm.hosts[host].get(&address, Port::Http.offset_from(case.published))
+            host.get(&host.address(), Port::Http.offset_from(case.published))
         });
     }
     let workload = Workload {

@@ -1,8 +1,6 @@
 //! Engine benchmarks: running a container, building, and moving a large image. dockerd and Shoal run side by side and
 //! take turns in each round, and the report gives medians.
 
-#![expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
-
 mod builds;
 mod contexts;
 mod debian_image;

@@ -1,6 +1,5 @@
 //! Benchmarks of routes. Except in `traffic` and `probes`, the load runs on the proxy's own host, and the tasks run
 //! nginx.
-#![expect(clippy::expect_used, reason = "a benchmark panics if its setup fails")]
 
 mod cost;
 mod failures;

@@ -2,8 +2,6 @@
 //!
 //! Users connect to both managers, so to the leader and to a follower. The worker's tasks are reached through the relay.
 
-#![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
-
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 

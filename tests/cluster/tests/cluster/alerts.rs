@@ -1,5 +1,4 @@
 //! Problems reach a mail server and a stand-in for each other kind of channel, once and with their fix.
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
 
 mod receivers;
 

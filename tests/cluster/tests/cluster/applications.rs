@@ -1,6 +1,5 @@
 //! Takes the real applications in `tests/applications` from one node through a join, an update, a drain and a restore,
 //! and two of them through an upgrade from the last release.
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
 
 use std::fs;
 use std::path::Path;

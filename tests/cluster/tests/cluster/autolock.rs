@@ -1,7 +1,5 @@
 //! Autolock through the Docker CLI: locking, unlocking, key rotation and disabling.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::process::Command;
 use std::time::Duration;
 

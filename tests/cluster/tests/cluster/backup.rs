@@ -1,7 +1,5 @@
 //! Takes a backup of a running swarm, verifies it and restores it on another host.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Tests of the Dockerfile builder through `POST /build`.
 
-#![expect(clippy::unwrap_used, reason = "a test panics if its setup fails")]
-
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;

@@ -1,7 +1,5 @@
 //! A build step that exhausts the memory of a small host hurts nothing else.
 
-#![expect(clippy::unwrap_used, reason = "a test panics if its setup fails")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

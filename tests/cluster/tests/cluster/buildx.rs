@@ -1,7 +1,5 @@
 //! Tests of the builder through the real buildx and Compose. `tests/run.sh` installs them and runs these tests.
 
-#![expect(clippy::unwrap_used, reason = "a test panics if its setup fails")]
-
 use std::time::Duration;
 
 use shoal_cluster_tests::{Follower, Swarm, wait_for};

@@ -1,7 +1,5 @@
 //! CSI volumes follow their tasks and are never attached in a way that lets two writers corrupt them.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
-
 use std::time::Duration;
 
 use shoal_cluster_tests::{Client, Registry, Storage, Swarm, wait_for, wait_until_eq};

@@ -1,8 +1,6 @@
 //! Each field of a container-create request either takes effect and appears in inspect, or is rejected with an error
 //! that names it.
 
-#![expect(clippy::expect_used, reason = "a test that cannot continue has failed")]
-
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 

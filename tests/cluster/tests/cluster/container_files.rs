@@ -1,7 +1,5 @@
 //! A container's files through Docker's client: cp, diff, export, commit, image mounts, volumes-from and volume events.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot continue has failed")]
-
 use std::fs;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

@@ -1,7 +1,5 @@
 //! Tests of pause, update, restart policies, attach, container events and requests for a task's container.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;

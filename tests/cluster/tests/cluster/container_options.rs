@@ -1,7 +1,5 @@
 //! Tests of privileged mode, devices, resource limits and shared namespaces.
 
-#![expect(clippy::expect_used, reason = "a test that cannot continue has failed")]
-
 use std::fs;
 use std::path::Path;
 

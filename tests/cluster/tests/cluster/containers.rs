@@ -1,7 +1,5 @@
 //! A task's container as seen through both CLIs: mounts, limits, users, exec, logs, health checks and exit codes.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::time::Duration;
 
 use shoal_cluster_tests::{Client, CommandOutput, Swarm, run, wait_for, wait_until_eq};

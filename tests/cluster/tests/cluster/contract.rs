@@ -1,8 +1,6 @@
 //! Runs the steps in `tests/contract`, and compares the results with those that each earlier release gave. Additions
 //! pass; changes and removals fail. See tests/contract/README.md.
 
-#![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
-
 mod compare;
 mod facts;
 mod help;

@@ -1,8 +1,6 @@
 //! Kills daemons while networks and services are created and removed. The restarted daemon must repair the kernel state
 //! without breaking connections or leaking anything.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::{Child, Command, Stdio};

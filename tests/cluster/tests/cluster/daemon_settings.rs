@@ -1,8 +1,6 @@
 //! The daemon's defaults reach containers, security settings either take effect or prevent startup, and starting a
 //! second daemon does no harm.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

@@ -1,8 +1,6 @@
 //! A real PostgreSQL with `shoal.wait-for-volumes=always` keeps its rows, and never starts on an empty volume, through
 //! the operations that separate a task from its node.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::Write;

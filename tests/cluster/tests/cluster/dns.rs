@@ -1,7 +1,5 @@
 //! Name resolution in containers: across a restart of the daemon, with the daemon's settings, and for starting tasks.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};

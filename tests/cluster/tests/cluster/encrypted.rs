@@ -1,8 +1,6 @@
 //! Encrypted networks work like plaintext ones, expose no plaintext on the wire, drop forged packets, and keep
 //! connections open across key rotation and daemon crashes.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 

@@ -1,8 +1,6 @@
 //! The end-to-end scenario, run with each CLI: the lifecycle of a service on three managers and two workers, with a
 //! registry on a sixth host.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Events that clients must not notice: an hour of idle time, daemon upgrades and a partitioned host.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::IpAddr;

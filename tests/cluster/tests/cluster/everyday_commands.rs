@@ -1,7 +1,5 @@
 //! Tests of the container and image commands of `shoal`, written as a user's shell commands.
 
-#![expect(clippy::unwrap_used, reason = "a test panics if its setup fails")]
-
 use std::fs;
 use std::process::Command;
 use std::time::Duration;

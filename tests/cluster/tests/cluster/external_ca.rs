@@ -1,7 +1,5 @@
 //! Debian's cfssl acts as an external CA, both from `swarm init` and after rotating to the built-in CA and back.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};

@@ -2,7 +2,6 @@
 //!
 //! A case selects a printed command by one of its words, and gives it to a shell unchanged. If the command only shows the
 //! cause, the case checks that it does, and then removes that cause.
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
 
 mod hosts;
 mod limits;

@@ -1,8 +1,6 @@
 //! The current daemon starts on a released version's data root and restores that version's backup. See
 //! `tests/formats/README.md`.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot read its fixture has failed")]
-
 use std::fs;
 use std::path::Path;
 use std::rc::Rc;

@@ -1,8 +1,6 @@
 //! When the disk is full, both CLIs report it, running containers continue, and no accepted write is lost once space is
 //! freed. Whatever frees space or moves data away still works.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::path::Path;

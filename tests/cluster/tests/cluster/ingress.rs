@@ -1,7 +1,5 @@
 //! Removing the ingress network and recreating it with custom settings.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::io::Write as _;
 use std::process::Stdio;
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! Links between standalone containers, their settings for each network, and the daemon's settings for networks.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::time::Duration;
 
 use shoal_cluster_tests::{CommandOutput, Registry, Swarm, wait_for};

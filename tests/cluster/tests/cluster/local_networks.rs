@@ -1,8 +1,6 @@
 //! Standalone containers on local bridge networks, using the Docker CLI outside a swarm: DNS names, published ports and
 //! their bind addresses, connecting and disconnecting running containers, and daemon crashes.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::time::Duration;
 
 use shoal_cluster_tests::{CommandOutput, Registry, Swarm, wait_for};

@@ -1,8 +1,6 @@
 //! macvlan networks give containers their own addresses on the hosts' LAN. Services use them through a config-only
 //! network on each host.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::time::Duration;
 
 use shoal_cluster_tests::{Client, CommandOutput, Swarm, wait_for};

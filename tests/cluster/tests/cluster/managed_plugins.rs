@@ -1,7 +1,5 @@
 //! Managed plugins: Debian's rclone packaged as a volume plugin, and mock CSI and log plugins.
 
-#![expect(clippy::unwrap_used, reason = "a test panics if its setup fails")]
-
 use std::fs::{self, File};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};

@@ -4,8 +4,6 @@
 //! Prometheus is mounted into a busybox container. Grafana is not run: busybox reads its files, and the test sends the
 //! dashboard's queries.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;

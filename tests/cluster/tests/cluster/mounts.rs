@@ -1,5 +1,4 @@
 //! Image mounts of services, and volumes that start with an image's files or an anonymous volume's data.
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Moves of containers and of tasks with their volumes: what arrives, what is refused, and what survives a failure.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -141,8 +141,8 @@ fn verbose_inspect_lists_services_and_tasks(swarm: &Swarm, client: Client) {
             Err(output)
         }
     });
-    for host in 0..2 {
-        let address = swarm.hosts[host].address();
+    for host in &swarm.hosts[..2] {
+        let address = host.address();
         let on_host = tasks
             .lines()
             .filter(|line| line.starts_with("web.") && line.contains(&format!("Host IP:{address}")));

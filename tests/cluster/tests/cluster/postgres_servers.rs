@@ -1,7 +1,5 @@
 //! A second PostgreSQL server never runs on data that another uses, whichever command asks for it.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;

@@ -1,11 +1,5 @@
 //! A project directory in which tests run shell scripts against one daemon, with buildx and Compose.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    reason = "a test panics if its setup fails"
-)]
-
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;

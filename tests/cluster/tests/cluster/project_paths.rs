@@ -1,5 +1,4 @@
 //! A project's paths on real daemons, for a client outside the swarm and for one on a node.
-#![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
 
 use std::fs;
 

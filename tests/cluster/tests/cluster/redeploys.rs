@@ -1,8 +1,6 @@
 //! Redeploys a service while daemons are killed and control plane packets are dropped. No client may reach a task after
 //! its removal was acknowledged, and shortly after the last redeploy every kernel must match the desired state.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
-
 use std::time::{Duration, Instant};
 
 use shoal_cluster_tests::{Client, HttpPoller, PollResult, Swarm, hold_for, sized, wait_for};

@@ -1,5 +1,4 @@
 //! Stack revisions with both clients, one-off tasks, the logs of removed tasks, and the manual's Compose files.
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
 
 use std::fs;
 use std::path::PathBuf;

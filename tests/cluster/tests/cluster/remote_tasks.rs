@@ -1,7 +1,5 @@
 //! A manager reaches the container of a task on another node, and nobody else does.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
-
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::path::Path;

@@ -1,5 +1,4 @@
 //! Certificates from Pebble, the ACME test server, and from secrets.
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
 
 use std::fs;
 

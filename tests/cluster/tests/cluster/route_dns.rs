@@ -1,5 +1,4 @@
 //! Certificates by DNS-01 and published address records, with Pebble and the name server Knot.
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
 
 use std::fs;
 

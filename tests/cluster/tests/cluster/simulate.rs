@@ -3,8 +3,6 @@
 //!
 //! `UPDATE_GOLDEN=1 cargo test --workspace --test cluster simulate` regenerates the expected output.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,7 +1,5 @@
 //! Standby copies: failovers under power cuts and partitions, planned switches, and what protects the copy.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;

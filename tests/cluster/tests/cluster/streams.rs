@@ -1,7 +1,5 @@
 //! An attached client gets every byte however slowly it reads, or it fails.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
-
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::process::{Child, Stdio};

@@ -1,7 +1,5 @@
 //! Details of the swarm API on which Docker's clients rely: error texts, specs that round-trip, and service discovery.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on a malformed response")]
-
 use std::net::TcpListener;
 use std::time::Duration;
 

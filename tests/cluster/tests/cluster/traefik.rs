@@ -1,8 +1,6 @@
 //! A real Traefik that discovers tasks through a manager's API socket, or through the read-only socket on a worker.
 //! `tests/run.sh` installs it and runs these tests.
 
-#![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
-
 use std::time::Duration;
 
 use shoal_cluster_tests::{Client, HttpPoller, Swarm, run, wait_for};

@@ -1,7 +1,5 @@
 //! Stored data that cannot be parsed is kept and reported by path, and works again once it is repaired.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot continue has failed")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

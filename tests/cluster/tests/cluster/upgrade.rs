@@ -1,8 +1,6 @@
 //! Upgrades a swarm of an earlier release host by host, under traffic. `tests/upgrade.sh` builds that release and runs
 //! this test.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

@@ -1,7 +1,5 @@
 //! `--userns-remap`: standalone containers, tasks and build steps run in a user namespace, and files keep their owners.
 
-#![expect(clippy::expect_used, reason = "a test panics on failure")]
-
 use std::fs;
 use std::io::Read as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};

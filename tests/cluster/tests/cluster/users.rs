@@ -1,7 +1,5 @@
 //! Users with the stock Docker CLI and an imported context: their roles, their revocation and the audit log.
 
-#![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
-
 use std::time::Duration;
 
 use shoal_cluster_tests::{Client, Follower, Swarm, UserShell, run_ok, wait_for, wait_until_eq};

@@ -1,7 +1,5 @@
 //! Backups of volumes and bind mounts: retention, restores, and failures that must damage nothing.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
-
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! Reads and edits the files of a stack's volume on a worker through a manager, and finds host paths.
 
-#![expect(clippy::unwrap_used, reason = "a test panics if its setup fails")]
-
 use std::fs;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Socket plugins for volumes and logs: the real `rclone serve docker`, and a mock that hangs and dies on request.
 
-#![expect(clippy::unwrap_used, reason = "a plugin that cannot be set up fails the test")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,5 +1,4 @@
 //! Releases the project in `deploy/examples/web-app` on three hosts, with this machine's PostgreSQL, Redis and Python.
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
 
 use std::fs;
 use std::path::Path;

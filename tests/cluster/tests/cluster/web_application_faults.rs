@@ -1,5 +1,4 @@
 //! Takes the project in `deploy/examples/web-app` through faults and mistakes, while a client places orders.
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
 
 use std::fs;
 use std::time::Duration;

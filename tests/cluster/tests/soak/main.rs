@@ -3,8 +3,6 @@
 //!
 //! A restart would hide a leak, so only the third daemon restarts, and no keeper or proxy does.
 
-#![expect(clippy::unwrap_used, reason = "a test panics on failure")]
-
 mod series;
 mod usage;
 mod workload;

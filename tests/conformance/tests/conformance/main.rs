@@ -1,8 +1,6 @@
 //! Runs the scenarios in `scenarios/` against Shoal and Debian's dockerd, and compares their output. Only the scenarios
 //! that docs/reference/compatibility.md lists may differ, and those must. See README.md.
 
-#![expect(clippy::expect_used, reason = "a test panics if its setup fails")]
-
 mod compose;
 mod copy;
 mod daemons;

@@ -393,6 +393,7 @@ mod tests {
     fn port(port: u16) -> Conditions {
         Conditions {
             protocols: Some(vec![PortProtocol::Tcp]),
+            #[expect(clippy::single_range_in_vec_init, reason = "the ports are a list of ranges")]
             ports: Some(vec![port..=port]),
             ..Conditions::default()
         }

@@ -40,11 +40,11 @@ pub(crate) fn has_ipsec_policies() -> io::Result<bool> {
 
 /// Returns the policy counts, excluding per-socket policies.
 fn counts(body: &[u8]) -> impl Iterator<Item = u32> {
-    let number = |bytes: &[u8]| u32::from_ne_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
     // The body starts with flags, followed by the attribute's length and type.
     let is_counts = body.get(6..8) == Some(&SPD_INFO.to_ne_bytes());
     let counts = if is_counts { body.get(8..20) } else { None };
-    counts.unwrap_or_default().chunks_exact(4).map(number)
+    let (counts, _) = counts.unwrap_or_default().as_chunks();
+    counts.iter().copied().map(u32::from_ne_bytes)
 }
 
 impl NetlinkSerializable for PolicyMessage {

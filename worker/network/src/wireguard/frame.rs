@@ -108,13 +108,13 @@ impl Checksum {
     /// Adds bytes, which must start at an even offset of the checksummed data.
     #[must_use]
     pub(crate) fn add(self, bytes: &[u8]) -> Self {
-        let mut words = bytes.chunks_exact(4);
+        let (words, remainder) = bytes.as_chunks();
         let mut sum = self.0;
-        for word in words.by_ref() {
-            sum += u64::from(u32::from_ne_bytes([word[0], word[1], word[2], word[3]]));
+        for word in words {
+            sum += u64::from(u32::from_ne_bytes(*word));
         }
         let mut rest = [0; 4];
-        rest[..words.remainder().len()].copy_from_slice(words.remainder());
+        rest[..remainder.len()].copy_from_slice(remainder);
         Self(sum + u64::from(u32::from_ne_bytes(rest)))
     }
 

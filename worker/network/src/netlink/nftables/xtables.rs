@@ -153,6 +153,7 @@ mod tests {
 
     #[test]
     fn parses_port_and_first_packet_matches() {
+        #[expect(clippy::single_range_in_vec_init, reason = "the ports are a list of ranges")]
         let web = || Some(Matched::Ports(vec![8080..=8090]));
         let tcp = |flags: &[u8]| parse_match("tcp", &data(&[0, u16::MAX, 8080, 8090], flags));
         assert_eq!(tcp(&[0, 0, 0, 0]), web());
