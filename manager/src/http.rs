@@ -64,7 +64,7 @@ pub(crate) async fn http_connector(extra_roots: &str) -> io::Result<Connector> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(spawn_blocking(rustls_native_certs::load_native_certs).await?.certs);
     add_roots(&mut roots, extra_roots)?;
-    let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let tls = ClientConfig::builder_with_provider(Arc::new(shoal_tls::provider()))
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .with_root_certificates(roots)
@@ -195,8 +195,11 @@ mod tests {
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let [proxy_address, server_address] = [&proxy, &server].map(|listener| listener.local_addr().unwrap());
         let url: Uri = format!("https://{server_address}").parse().unwrap();
-        let matcher = Matcher::builder().all(format!("http://a:b@{proxy_address}")).build();
-        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let matcher = Matcher::builder()
+            .all(format!("http://a:b@{proxy_address}"))
+            .build_strict()
+            .unwrap();
+        let tls = ClientConfig::builder_with_provider(Arc::new(shoal_tls::provider()))
             .with_safe_default_protocol_versions()
             .unwrap();
         let tls = Arc::new(tls.with_root_certificates(RootCertStore::empty()).with_no_client_auth());

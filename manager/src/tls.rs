@@ -293,7 +293,7 @@ mod tests {
 
     #[tokio::test]
     async fn rejects_invalid_addresses() {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(shoal_tls::provider());
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -143,7 +143,7 @@ pub fn run(loaded: Settings, matches: &ArgMatches, level: &LogLevel) -> Result<(
     let _pidfile = Pidfile::create(&settings.pidfile)?;
     raise_descriptor_limit();
     // Select the crypto provider explicitly. With two compiled in, rustls would panic on first use.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(shoal_tls::provider().install_default());
     panics::abort_outside_requests();
     let main_runtime = panics::main_runtime().map_err(failed("start the async runtime's threads"))?;
     let request_runtime = panics::request_runtime().map_err(failed("start the async runtime's threads"))?;

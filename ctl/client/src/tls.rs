@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -37,7 +36,7 @@ pub(crate) fn identity_in(dir: &Path) -> Option<(PathBuf, PathBuf)> {
 
 impl TlsSettings {
     pub(crate) fn load(&self) -> Result<Arc<ClientConfig>, Error> {
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(shoal_tls::provider()))
             .with_safe_default_protocol_versions()
             .map_err(Error::Tls)?;
         let builder = if self.verify {
@@ -72,7 +71,7 @@ fn key_pair(cert: &Path, key: &Path) -> Result<CertifiedKey, Error> {
     let chain = certificates(cert)?;
     let der = PrivateKeyDer::from_pem_slice(&read_pem(key)?)
         .map_err(|_| invalid(key, "expected an unencrypted private key in PEM format"))?;
-    let signer = default_provider()
+    let signer = shoal_tls::provider()
         .key_provider
         .load_private_key(der)
         .map_err(|error| invalid(key, error))?;

@@ -254,3 +254,11 @@ fn a_port_with_an_empty_target_is_an_error() {
     let error = error_text("services: {web: {image: web, ports: [{target: '${UNSET}'}]}}");
     assert!(error.contains("port"), "{error}");
 }
+
+#[test]
+fn unusual_numbers_keep_their_meaning() {
+    let document = parse("pin: 089\nmask: 0X1F\nlong: 123456789012345678901234567890").unwrap();
+    assert_eq!(document["pin"], 89);
+    assert_eq!(document["mask"], "0X1F");
+    assert!(document["long"].is_f64());
+}

@@ -5,7 +5,6 @@ use std::process::Command;
 use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer, UnixTime};
@@ -53,7 +52,7 @@ impl TlsProxy {
             key: SubjectPublicKeyInfoDer::from_pem_file(dir.join("public.pem")).unwrap(),
         };
         let chain = vec![CertificateDer::from_pem_file(dir.join("server-cert.pem")).unwrap()];
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(shoal_tls::provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .unwrap()
             .with_client_cert_verifier(Arc::new(client))
@@ -123,11 +122,13 @@ impl ClientCertVerifier for PinnedClient {
         _: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = default_provider().signature_verification_algorithms;
+        let algorithms = shoal_tls::provider().signature_verification_algorithms;
         verify_tls13_signature_with_raw_key(message, &self.key, signature, &algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider().signature_verification_algorithms.supported_schemes()
+        shoal_tls::provider()
+            .signature_verification_algorithms
+            .supported_schemes()
     }
 }

@@ -160,7 +160,7 @@ fn constant_time_eq(left: &str, right: &str) -> bool {
 
 fn random_token() -> Result<String, Error> {
     let mut bytes = [0; 20];
-    rustls::crypto::ring::default_provider()
+    shoal_tls::provider()
         .secure_random
         .fill(&mut bytes)
         .map_err(|_| Error::Local {

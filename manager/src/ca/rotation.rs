@@ -167,7 +167,7 @@ mod tests {
         roots
             .add(CertificateDer::from_pem_slice(trusted_pem.as_bytes()).unwrap())
             .unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(shoal_tls::provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
             .build()
             .unwrap();

@@ -45,7 +45,7 @@ fn update(zone: Name, name: &Name, change: Change<'_>) -> Outcome<Message> {
         marked.dns_class = class;
         marked
     };
-    let text = |value: &str| RData::TXT(TXT::new(vec![value.to_owned()]));
+    let text = |value: &str| TXT::try_from(value.to_owned()).map(RData::TXT);
     let mut message = Message::new(rand::random(), MessageType::Query, OpCode::Update);
     message.add_zone(Query::query(zone, RecordType::SOA));
     // A server silently ignores new records beside a CNAME. This prerequisite turns that into the error `YXRRSet`.
@@ -53,9 +53,9 @@ fn update(zone: Name, name: &Name, change: Change<'_>) -> Outcome<Message> {
     match change {
         Change::AddText(value) => {
             message.add_pre_requisite(has_no_cname);
-            message.add_update(record(DNS_RECORD_TTL, text(value)));
+            message.add_update(record(DNS_RECORD_TTL, text(value)?));
         }
-        Change::RemoveText(value) => message.add_update(with_class(DNSClass::NONE, text(value))),
+        Change::RemoveText(value) => message.add_update(with_class(DNSClass::NONE, text(value)?)),
         Change::SetAddresses(addresses) => {
             message.add_pre_requisite(has_no_cname);
             message.add_update(with_class(DNSClass::ANY, RData::Update0(change.record_type().parse()?)));

@@ -138,7 +138,7 @@ impl Cfssl {
         let mut roots = RootCertStore::empty();
         let root = CertificateDer::from_pem_slice(external_ca.root_pem.as_bytes()).map_err(|_| no_root())?;
         roots.add(root).map_err(|_| no_root())?;
-        let builder = ClientConfig::builder().with_root_certificates(roots);
+        let builder = shoal_tls::client_builder().with_root_certificates(roots);
         let tls = match client_cert {
             Some(client_cert) => builder.with_client_cert_resolver(client_cert),
             None => builder.with_no_client_auth(),

@@ -45,7 +45,7 @@ impl SwarmVerifier {
         clock: &SwarmClock,
         expired: ExpiredPolicy,
     ) -> Self {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(shoal_tls::provider());
         Self {
             roots: Box::new(roots),
             clock: clock.clone(),

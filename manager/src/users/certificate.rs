@@ -55,7 +55,7 @@ pub fn server_config(ca: &Issued, names: Vec<String>) -> Result<ServerConfig, Fa
     let mut params = CertificateParams::new(names)?;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let server_certificate = sign(params, "Shoal manager", USER_CA_LIFETIME, Some(ca))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(shoal_tls::provider());
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(ca.public.as_bytes())?)?;
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone())

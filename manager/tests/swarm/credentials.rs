@@ -59,7 +59,7 @@ pub(crate) fn anonymous_tls(root_pem: &str) -> Arc<ClientConfig> {
 }
 
 pub(crate) fn node_tls(root_pem: &str, certificate_pem: &str, key_pem: &str) -> NodeTls {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(shoal_tls::provider());
     let chain = vec![CertificateDer::from_pem_slice(certificate_pem.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).unwrap();
     let server = ServerConfig::builder_with_provider(provider)
@@ -93,7 +93,7 @@ fn verifier(root_pem: &str, expired: ExpiredPolicy) -> Arc<SwarmVerifier> {
 fn client_builder(
     verifier: Arc<SwarmVerifier>,
 ) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
-    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    ClientConfig::builder_with_provider(Arc::new(shoal_tls::provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .dangerous()

@@ -96,7 +96,7 @@ pub async fn enroll(remote: &str, token: &str, availability: Availability) -> Re
             .root_pem;
         parsed.verify_root(&root)?;
         let trust = trust(roots(&root)?, ExpiredPolicy::Reject);
-        let config = ClientConfig::builder()
+        let config = shoal_tls::client_builder()
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(trust));
         let config = config.with_no_client_auth();
@@ -238,7 +238,7 @@ fn availability_name(availability: Availability) -> &'static str {
 /// Returns a configuration that accepts any server. Used only to fetch the root, which is then checked against the
 /// token's digest.
 fn insecure_config() -> Arc<ClientConfig> {
-    let config = ClientConfig::builder()
+    let config = shoal_tls::client_builder()
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Verifier::insecure()))
         .with_no_client_auth();

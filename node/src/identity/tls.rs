@@ -40,7 +40,7 @@ pub fn node_tls(identity: &NodeIdentity) -> Result<NodeTls, TlsError> {
 fn server_config(identity: &NodeIdentity) -> Result<Arc<ServerConfig>, TlsError> {
     // Fail now if the credentials are unusable, rather than at the first handshake.
     certified_key(&identity.current())?;
-    let mut config = ServerConfig::builder()
+    let mut config = shoal_tls::server_builder()
         .with_client_cert_verifier(trust(identity, ExpiredPolicy::Allow)?)
         .with_cert_resolver(Arc::new(CertResolver {
             identity: identity.clone(),
@@ -53,7 +53,7 @@ fn server_config(identity: &NodeIdentity) -> Result<Arc<ServerConfig>, TlsError>
 fn client_config(identity: &NodeIdentity, expired: ExpiredPolicy) -> Result<Arc<ClientConfig>, TlsError> {
     // Fail now if the credentials are unusable, rather than at the first handshake.
     certified_key(&identity.current())?;
-    let mut config = ClientConfig::builder()
+    let mut config = shoal_tls::client_builder()
         .dangerous()
         .with_custom_certificate_verifier(trust(identity, expired)?)
         .with_client_cert_resolver(Arc::new(CertResolver {
@@ -84,7 +84,7 @@ pub(super) fn certified_key(credentials: &Credentials) -> Result<CertifiedKey, T
         .collect::<Result<Vec<_>, _>>()
         .map_err(|_| TlsError::Pem("certificate"))?;
     let key = PrivateKeyDer::from_pem_slice(credentials.key_pem.0.as_bytes()).map_err(|_| TlsError::Pem("key"))?;
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = shoal_tls::provider();
     Ok(CertifiedKey::from_der(chain, key, &provider)?)
 }
 

@@ -2,15 +2,18 @@
 //! contain the server's own certificate.
 //!
 //! Registries, tasks behind the proxy and the client's `--tls` need these. The nodes of a swarm verify each other with
-//! `SwarmVerifier` in `shoal-manager`.
+//! `SwarmVerifier` in `shoal-manager`. The module `provider` selects the cryptography for all of them.
+
+mod provider;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+pub use self::provider::{client_builder, provider, server_builder};
 
 /// Judges a server's certificate that is itself on the list of trusted ones, for example by its dates.
 pub type ListedCheck = fn(&CertificateDer<'_>, UnixTime) -> Result<(), CertificateError>;
@@ -40,7 +43,7 @@ impl Verifier {
     pub fn trusting(trusted: Trusted) -> Self {
         Self {
             trusted: Some(trusted),
-            algorithms: default_provider().signature_verification_algorithms,
+            algorithms: provider().signature_verification_algorithms,
         }
     }
 
@@ -50,7 +53,7 @@ impl Verifier {
     pub fn insecure() -> Self {
         Self {
             trusted: None,
-            algorithms: default_provider().signature_verification_algorithms,
+            algorithms: provider().signature_verification_algorithms,
         }
     }
 }

@@ -218,7 +218,7 @@ fn tls_config(credentials: &Value) -> Fallible<ClientConfig> {
         ["CA", "Certificate", "Key"].map(|name| credentials[name].as_str().unwrap_or_default().as_bytes());
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(ca)?)?;
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(shoal_tls::provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots);
     if key.is_empty() {

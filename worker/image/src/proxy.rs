@@ -90,7 +90,7 @@ impl Proxies {
         Matcher::builder()
             .all(normalize(proxy)?)
             .no(direct.join(","))
-            .build()
+            .build_lossy()
             .intercept(url)
     }
 }

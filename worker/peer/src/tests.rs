@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, RootCertStore};
 use shoal_proto::model::{Id, NodeId, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -74,13 +74,13 @@ async fn start(authority: &CertifiedIssuer<'_, KeyPair>, node: u128) -> (Peers, 
     );
     let mut roots = RootCertStore::empty();
     roots.add(authority.der().clone()).unwrap();
-    let verifier = WebPkiClientVerifier::builder(Arc::new(roots.clone()))
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), shoal_tls::provider().into())
         .allow_unauthenticated()
         .build()
         .unwrap();
-    let server = ServerConfig::builder().with_client_cert_verifier(verifier);
+    let server = shoal_tls::server_builder().with_client_cert_verifier(verifier);
     let server = server.with_single_cert(chain.clone(), key.clone_key()).unwrap();
-    let client = ClientConfig::builder()
+    let client = shoal_tls::client_builder()
         .with_root_certificates(roots)
         .with_client_auth_cert(chain, key)
         .unwrap();

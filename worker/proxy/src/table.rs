@@ -545,6 +545,6 @@ fn adds_restriction(other: &RouteSpec, base: &RouteSpec) -> bool {
 fn certified_key(pem: &[u8]) -> Option<Arc<CertifiedKey>> {
     let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().ok()?;
     let key = PrivateKeyDer::from_pem_slice(pem).ok()?;
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = shoal_tls::provider();
     CertifiedKey::from_der(chain, key, &provider).ok().map(Arc::new)
 }

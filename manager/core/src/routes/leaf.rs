@@ -58,7 +58,12 @@ impl Leaf {
     pub fn parse(pem: &[u8]) -> Result<Self, String> {
         let leaf = Self::without_key(pem)?;
         let key = PrivateKeyDer::from_pem_slice(text::pem(pem).as_bytes()).map_err(|_| "it has no valid key in PEM")?;
-        match CertifiedKey::from_der(vec![leaf.der.clone()], key, &rustls::crypto::ring::default_provider()) {
+        #[expect(
+            deprecated,
+            reason = "ring lacks post-quantum key exchange, but this only reads a key"
+        )]
+        let provider = rustls::crypto::ring::default_provider();
+        match CertifiedKey::from_der(vec![leaf.der.clone()], key, &provider) {
             Ok(_) => Ok(leaf),
             Err(error) => Err(format!(
                 "the key does not suit the first certificate ({error}): put the host's certificate first, and add its key"

@@ -73,7 +73,8 @@ impl ServerTls {
             None => WebPkiClientVerifier::no_client_auth(),
         };
         let configure = || -> Result<ServerConfig, Cause> {
-            let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
+            let builder = ServerConfig::builder_with_provider(Arc::new(shoal_tls::provider()))
+                .with_safe_default_protocol_versions()?;
             let key = PrivateKeyDer::from_pem_slice(&read_pem(&files.key)?)?;
             Ok(builder
                 .with_client_cert_verifier(verifier)
@@ -161,16 +162,12 @@ fn load_error(flag: &'static str, path: &Path, expected: &'static str) -> impl F
     }
 }
 
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
 fn client_verifier(path: &Path) -> Result<Arc<dyn rustls::server::danger::ClientCertVerifier>, Cause> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path)? {
         roots.add(certificate)?;
     }
-    Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build()?)
+    Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::new(shoal_tls::provider())).build()?)
 }
 
 fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {

@@ -35,7 +35,7 @@ impl TlsSources {
     /// Reads the directories and returns the client configuration. Blocks if there are any.
     pub(super) fn load(&self) -> Result<ClientConfig, ImageError> {
         // Select the provider explicitly, because another crate in the build may enable a second one.
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(shoal_tls::provider());
         let verifier = if self.insecure {
             Verifier::insecure()
         } else {

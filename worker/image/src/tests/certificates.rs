@@ -39,7 +39,7 @@ fn issue(authority: &CertifiedIssuer<'_, KeyPair>) -> Identity {
 
 /// `clients` is the CA of the client certificates that the server requires.
 pub(super) fn acceptor((certificate, key): &Identity, clients: Option<&CertifiedIssuer<'_, KeyPair>>) -> TlsAcceptor {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(shoal_tls::provider());
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .unwrap();

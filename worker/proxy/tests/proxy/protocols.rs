@@ -56,7 +56,9 @@ where
         .await;
     let mut roots = RootCertStore::empty();
     roots.add(new.cert.der().clone()).unwrap();
-    let mut config = ClientConfig::builder_with_protocol_versions(&[version])
+    let mut config = ClientConfig::builder_with_provider(shoal_tls::provider().into())
+        .with_protocol_versions(&[version])
+        .unwrap()
         .with_root_certificates(roots)
         .with_no_client_auth();
     config.alpn_protocols = vec!["h2".into()];

@@ -9,7 +9,6 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use shoal_proto::model::{ConnectFault, ServiceRecord};
 use shoal_proxy::control::ProxyRequest;
@@ -30,7 +29,7 @@ fn self_signed(name: &str) -> CertifiedIssuer<'static, KeyPair> {
 
 async fn accept(proxy: &mut Proxy, certificate: &Certificate, key: &KeyPair) -> Option<TlsStream<TcpStream>> {
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    let config = ServerConfig::builder()
+    let config = shoal_tls::server_builder()
         .with_no_client_auth()
         .with_single_cert(vec![certificate.der().clone()], key);
     let mut config = config.unwrap();
