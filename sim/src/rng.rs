@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// The only source of randomness in a simulation.

@@ -1,7 +1,7 @@
 //! API backend for the swarm, its nodes and this node's membership.
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use shoal_api::types::{
     BackupRequest, BackupSummary, Filters, InitRequest, JoinRequest, MaintenanceRequest, MaintenanceRun, Node,
     NodeSpec, RestoreQuery, Swarm, SwarmSpec,

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use shoal_manager::ManagerExit;
 use shoal_manager::tls::ManagerConnector;
 use shoal_peer::Peers;

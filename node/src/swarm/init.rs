@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use rand::Rng;
+use rand::RngExt;
 use shoal_manager::ca::{IssueParams, JoinToken, KeyAndRequest, RootSigner, TokenSecret, import_root};
 use shoal_manager::keys::UnlockKey;
 use shoal_manager::signing::{Signer, SigningError};

@@ -88,10 +88,10 @@ struct OneLifetime;
 
 impl VisitMut for OneLifetime {
     fn visit_receiver_mut(&mut self, receiver: &mut syn::Receiver) {
-        if let Some((_, lifetime)) = &mut receiver.reference {
+        if let syn::ReceiverKind::Reference(_, lifetime, _) = &mut receiver.kind {
             lifetime.get_or_insert_with(|| parse_quote!('call));
         }
-        self.visit_type_mut(&mut receiver.ty);
+        visit_mut::visit_receiver_mut(self, receiver);
     }
 
     fn visit_type_reference_mut(&mut self, reference: &mut syn::TypeReference) {

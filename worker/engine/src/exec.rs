@@ -14,7 +14,7 @@ use std::{fmt, io};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rand::Rng;
+use rand::RngExt;
 use shoal_runtime::client::{ExecHandle, Keeper, KeeperError, Stdio};
 use shoal_runtime::failure::Failure;
 use shoal_runtime::signal::Signal;

@@ -74,7 +74,7 @@ mod tests {
     use std::io::Read as _;
 
     use futures_util::TryStreamExt as _;
-    use rand::RngCore as _;
+    use rand::Rng as _;
 
     use super::*;
 

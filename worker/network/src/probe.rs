@@ -28,7 +28,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 
 use nix::libc::{ENETDOWN, ENODEV, ENXIO};
-use rand::RngCore;
+use rand::Rng;
 use shoal_proto::model::{NetworkId, NodeId, PathFaults, ProbedHost};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, watch};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use shoal_backoff::Delays;
 
 use crate::limits::RECONNECT_BACKOFF;

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use shoal_cluster_tests::{Engine, Host, Lan, run, run_ok};
 

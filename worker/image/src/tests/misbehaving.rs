@@ -13,7 +13,7 @@ use super::{
 
 /// Builds an image of random, incompressible bytes so that its blob is large.
 fn large_image() -> TestImage {
-    use rand::RngCore as _;
+    use rand::Rng as _;
     let mut bytes = vec![0; 6 << 20];
     rand::rng().fill_bytes(&mut bytes);
     TestImage::new(vec![super::LayerBuilder::default().file("data", bytes).build()])

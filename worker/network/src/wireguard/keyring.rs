@@ -12,7 +12,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use shoal_fs::state_file::{self, Durability, unreadable};
 use shoal_proto::model::{SensitiveBytes, TunnelKey};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::actions::{Action, Change, Edit, Files, Handover, Move, Sequence};
