@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use aya::Ebpf;
 use aya::maps::{HashMap, MapData, MapError, ProgramArray};
-use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle, qdisc_add_clsact};
+use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttach, TcHandle, qdisc_add_clsact};
 use aya::programs::{Program, ProgramError, SchedClassifier, TcAttachType};
 use nix::time::{ClockId, clock_gettime};
 
@@ -33,7 +33,7 @@ use super::mesh_maps::{
     BridgeInfo, ContainerPort, DenyRules, FastPath, Hosts, MeshFlow, MeshPort, MeshTables, PortEntry, PortKind,
     deny_rules_key, ingress_peers_key, port_value, station_key, verdicts_value,
 };
-use super::pins::{EbpfError, Maps, Pins, ignore_missing, pin_classifier, program};
+use super::pins::{EbpfError, Maps, Pins, ignore_missing, interface_name, pin_classifier, program};
 use super::port_counters::CounterMap;
 use crate::config::Tag;
 use crate::limits::{FLOW_IDLE_OPENING, FLOW_IDLE_OPENING_UNDER_LOAD, FLOWS_HIGH_WATERMARK};
@@ -184,10 +184,10 @@ impl MeshPrograms {
                         key: *key,
                         task: (*task).into(),
                     };
-                    self.slots.insert(key, slot, BPF_ANY)
+                    self.slots.insert(key, &slot, BPF_ANY)
                 }
                 SetChange::SlotRemoved(key) => ignore_missing(self.slots.remove(key)),
-                SetChange::Set { key, entry } => self.published.insert(key.key(), entry.value(*key), BPF_ANY),
+                SetChange::Set { key, entry } => self.published.insert(&key.key(), &entry.value(*key), BPF_ANY),
                 SetChange::Removed { key } => ignore_missing(self.published.remove(&key.key())),
             };
             done.map_err(|source| EbpfError::Map {
@@ -292,10 +292,10 @@ impl MeshPrograms {
     pub(crate) fn add_port(&mut self, port: ContainerPort) -> Result<(), EbpfError> {
         let failed = || map_error("add a bridge port");
         self.stations
-            .insert(station_key(port.station), port.station_value(), BPF_ANY)
+            .insert(&station_key(port.station), &port.station_value(), BPF_ANY)
             .map_err(failed())?;
         let value = port_value((port.bridge(), PortKind::Container));
-        self.bridge_ports.insert(port.link, value, BPF_ANY).map_err(failed())
+        self.bridge_ports.insert(&port.link, &value, BPF_ANY).map_err(failed())
     }
 
     /// Removes one container from the fast path.
@@ -320,7 +320,7 @@ impl MeshPrograms {
                 continue;
             }
             self.hosts
-                .insert(station_key(*station), host.octets(), BPF_ANY)
+                .insert(&station_key(*station), &host.octets(), BPF_ANY)
                 .map_err(update_failed())?;
         }
         for station in applied.keys().filter(|station| !desired.contains_key(station)) {
@@ -342,23 +342,24 @@ impl MeshPrograms {
             name,
             source,
         };
+        let interface = interface_name(link).map_err(failed)?;
+        let parent = TcAttachType::Ingress.into();
         // This only describes the filter that an earlier call would have added. Replacing it fails if there is none,
         // and then a new filter is added.
-        let existing = SchedClassifierLink::attached(link, TcAttachType::Ingress, PRIORITY, self.handle, None);
+        let existing = SchedClassifierLink::attached(&interface, parent, PRIORITY, self.handle, None);
         let existing = existing.map_err(|source| failed(io::Error::other(source).into()))?;
         let (attached, replaced) = match program.attach_to_link(existing) {
             Ok(attached) => (attached, true),
             Err(_) => {
                 // Other software may already have added the qdisc.
-                let _added = qdisc_add_clsact(link);
+                let _added = qdisc_add_clsact(&interface);
                 let options = NlOptions {
                     priority: PRIORITY,
                     handle: self.handle,
                     ..NlOptions::default()
                 };
-                let options = TcAttachOptions::Netlink(options);
                 let attached = program
-                    .attach_with_options(link, TcAttachType::Ingress, options)
+                    .attach(&interface, TcAttach::Netlink { parent, options })
                     .map_err(failed)?;
                 (attached, false)
             }
@@ -384,7 +385,10 @@ fn tc_handle(tag: Tag) -> TcHandle {
 /// Detaches one daemon's programs from an interface, if they are attached.
 pub(crate) fn detach_from_link(link: &str, tag: Tag) {
     let handle = tc_handle(tag);
-    if let Ok(existing) = SchedClassifierLink::attached(link, TcAttachType::Ingress, PRIORITY, handle, None) {
+    let parent = TcAttachType::Ingress.into();
+    if let Ok(interface) = interface_name(link)
+        && let Ok(existing) = SchedClassifierLink::attached(&interface, parent, PRIORITY, handle, None)
+    {
         // Dropping the link detaches its program.
         drop(existing);
     }

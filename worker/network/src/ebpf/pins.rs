@@ -5,6 +5,7 @@
 //! new directory that shares the persistent maps; the old one is removed once the new maps are first filled.
 //! `vip_loader` and `mesh` decide what is loaded and attached.
 
+use std::ffi::CString;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -13,11 +14,9 @@ use aya::maps::{Map, MapData, MapError};
 use aya::programs::{ProgramError, SchedClassifier};
 use aya::{Ebpf, EbpfLoader};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sched::{CloneFlags, unshare};
 use nix::sys::statfs::{BPF_FS_MAGIC, statfs};
 
 use crate::config::stable_hash;
-use crate::netlink::on_temporary_thread;
 
 /// An error from loading eBPF programs or accessing their maps.
 #[derive(Debug, thiserror::Error)]
@@ -117,7 +116,7 @@ impl Pins {
         for &(name, key_bytes, value_bytes) in maps.persistent {
             self.share(name, key_bytes, value_bytes, directory)?;
         }
-        let mut loader = loader();
+        let mut loader = EbpfLoader::new();
         for name in maps.names {
             loader.map_pin_path(name, directory.join(name));
         }
@@ -201,19 +200,9 @@ impl Pins {
     }
 }
 
-/// Returns a loader without the kernel's BTF, which the objects do not need.
-///
-/// `EbpfLoader::new` always parses `/sys/kernel/btf/vmlinux`, which takes tens of megabytes that the allocator then
-/// keeps. It is therefore called on a thread whose root directory has no such file.
-pub(super) fn loader<'a>() -> EbpfLoader<'a> {
-    let without_btf = on_temporary_thread(|| {
-        unshare(CloneFlags::CLONE_FS)?;
-        std::os::unix::fs::chroot("/dev")?;
-        Ok(EbpfLoader::new())
-    });
-    let mut loader = without_btf.unwrap_or_default();
-    loader.btf(None);
-    loader
+/// Returns an interface's name in the form that aya takes.
+pub(super) fn interface_name(link: &str) -> Result<CString, ProgramError> {
+    Ok(CString::new(link).map_err(io::Error::from)?)
 }
 
 /// Pins a tc classifier, and first loads it if necessary.

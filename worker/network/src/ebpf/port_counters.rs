@@ -32,7 +32,7 @@ impl CounterMap {
         for port in desired.difference(&present) {
             let zeros = aya::util::nr_cpus()
                 .map_err(|(_, error)| error)
-                .and_then(|cpus| PerCpuValues::try_from(vec![layout::Traffic::default(); cpus]));
+                .and_then(|cpus| PerCpuValues::try_from(vec![layout::Traffic::default(); cpus.get() as usize]));
             self.0
                 .insert(port, zeros.map_err(file("count the CPUs"))?, 0)
                 .map_err(failed)?;

@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use aya::Ebpf;
 use aya::maps::{HashMap, MapData, MapError};
 use aya::programs::links::{CgroupAttachMode, FdLink};
-use aya::programs::tc::{NlOptions, TcAttachOptions, qdisc_add_clsact, qdisc_detach_program};
+use aya::programs::tc::{NlOptions, TcAttach, qdisc_add_clsact, qdisc_detach_program};
 use aya::programs::{CgroupSock, CgroupSockAddr, ProgramError, SchedClassifier, TcAttachType};
 
 use super::backends::SetChange;
 use super::layout::{self, Address, Choice, Slot, SlotKey, SocketFlow};
-use super::pins::{EbpfError, Maps, Pins, file, ignore_missing, pin_classifier, program, remove_kind};
+use super::pins::{EbpfError, Maps, Pins, file, ignore_missing, interface_name, pin_classifier, program, remove_kind};
 use super::vip_maps::{NetnsEntry, ServiceEntry, TableChange, TablePlan, VipTables, bridge_value};
 use super::{NetworkNumber, Notifier};
 use crate::MacAddress;
@@ -125,17 +125,17 @@ impl VipPrograms {
                     key: *key,
                     task: (*task).into(),
                 };
-                self.slots.insert(key, slot, 0)
+                self.slots.insert(key, &slot, 0)
             }
             TableChange::Vip(SetChange::SlotRemoved(key)) => ignore_missing(self.slots.remove(key)),
             TableChange::Vip(SetChange::Set { key, entry }) => {
-                self.services.insert(Address::from(*key), entry.value(*key), 0)
+                self.services.insert(&Address::from(*key), &entry.value(*key), 0)
             }
             TableChange::Vip(SetChange::Removed { key }) => ignore_missing(self.services.remove(&Address::from(*key))),
             TableChange::Namespace {
                 cookie,
                 entry: netns_entry,
-            } => self.namespaces.insert(cookie, netns_entry.value(), 0),
+            } => self.namespaces.insert(cookie, &netns_entry.value(), 0),
             TableChange::NamespaceRemoved { cookie } => {
                 ignore_missing(self.namespaces.remove(cookie)).and(ignore_missing(self.sctp_namespaces.remove(cookie)))
             }
@@ -212,19 +212,21 @@ impl VipPrograms {
             source,
         };
         self.bridges
-            .insert(index, bridge_value(mac.0, network), 0)
+            .insert(&index, &bridge_value(mac.0, network), 0)
             .map_err(map_error)?;
         let failed = |source: ProgramError| EbpfError::Bridge {
             link: link.to_owned(),
             source,
         };
+        let interface = interface_name(link).map_err(failed)?;
+        let parent = TcAttachType::Ingress.into();
         // The qdisc may already exist, and a previous build's program may be attached; this one replaces it.
-        let _added = qdisc_add_clsact(link);
-        let _detached = qdisc_detach_program(link, TcAttachType::Ingress, RESPONDER_PROGRAM);
-        let options = TcAttachOptions::Netlink(NlOptions::default());
+        let _added = qdisc_add_clsact(&interface);
+        let _detached = qdisc_detach_program(&interface, parent, RESPONDER_PROGRAM);
+        let options = NlOptions::default();
         let attached = self
             .ping_responder
-            .attach_with_options(link, TcAttachType::Ingress, options)
+            .attach(&interface, TcAttach::Netlink { parent, options })
             .map_err(failed)?;
         // Leak the link so that the program stays attached until the bridge is deleted.
         std::mem::forget(self.ping_responder.take_link(attached).map_err(failed)?);
