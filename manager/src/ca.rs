@@ -18,6 +18,7 @@ mod token;
 pub(crate) use certificate::role_name;
 pub use certificate::{Identity, Issuer, KeyAndRequest, Validity, fingerprint, issuer_fingerprint};
 pub(crate) use external_response::{ExpectedCertificate, is_cross_signed, matches_request};
+pub(crate) use private_key::generate_key;
 pub use root::{IssueParams, RootSigner, SWARM_CA_NAME};
 pub use rotation::{RotationError, RotationTarget, import_root, rotate};
 pub(crate) use rotation::{keep_root, replace_root};

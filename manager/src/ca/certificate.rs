@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PKCS_ECDSA_P256_SHA256};
+use rcgen::{CertificateParams, DistinguishedName, DnType};
 use sha2::{Digest, Sha256};
 use shoal_proto::model::{ClusterId, NodeId, Role, Sensitive, Timestamp};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::x509::AttributeTypeAndValue;
 
 use super::CaError;
+use super::private_key::generate_key;
 use crate::limits::CERTIFICATE_BACKDATE;
 
 /// A new private key, which never leaves the node, and its certificate signing request (CSR).
@@ -30,7 +31,7 @@ impl KeyAndRequest {
             what: "the node key and certificate request",
             source,
         };
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(create_error)?;
+        let key = generate_key().map_err(create_error)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, "shoal node");
@@ -215,7 +216,7 @@ mod tests {
 
     #[test]
     fn issuer_has_subject_and_public_key() {
-        let key = KeyPair::generate().unwrap();
+        let key = generate_key().unwrap();
         let pem = CertificateParams::new(vec!["example".to_owned()])
             .unwrap()
             .self_signed(&key)
@@ -230,7 +231,7 @@ mod tests {
 
     #[test]
     fn rejects_non_swarm_certificates() {
-        let key = KeyPair::generate().unwrap();
+        let key = generate_key().unwrap();
         let foreign = CertificateParams::new(vec!["example".to_owned()])
             .unwrap()
             .self_signed(&key)

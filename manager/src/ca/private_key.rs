@@ -1,10 +1,15 @@
-//! Parses user-supplied private keys: PKCS#8, or the older formats that openssl and cfssl write.
+//! Generates private keys, and parses those that users supply: PKCS#8, or the older formats that openssl and cfssl write.
 
-use rcgen::KeyPair;
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use super::CaError;
+
+/// Generates an ECDSA P-256 key. rcgen's default is P-384, which makes every handshake much slower.
+pub(crate) fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+}
 
 /// Parses the first private key in a PEM text. It must be unencrypted PKCS#8 (RFC 5958), SEC 1 (RFC 5915) or PKCS#1
 /// (RFC 8017).
@@ -84,7 +89,7 @@ mod tests {
 
     #[test]
     fn pkcs8_and_sec1_give_the_same_key() {
-        let key = KeyPair::generate().unwrap();
+        let key = generate_key().unwrap();
         for pem in [key.serialize_pem(), sec1(&key)] {
             assert_eq!(read_private_key(&pem).unwrap().public_key_raw(), key.public_key_raw());
         }

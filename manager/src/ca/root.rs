@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType, DnValue,
-    ExtendedKeyUsagePurpose, IsCa, Issuer as RcgenIssuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
-    SerialNumber, SubjectPublicKeyInfo,
+    ExtendedKeyUsagePurpose, IsCa, Issuer as RcgenIssuer, KeyPair, KeyUsagePurpose, SanType, SerialNumber,
+    SubjectPublicKeyInfo,
 };
 use shoal_proto::model::{ClusterId, NodeId, Role, RootCa, Sensitive, Timestamp};
 use time::OffsetDateTime;
@@ -14,7 +14,7 @@ use x509_parser::x509::X509Name;
 
 use super::CaError;
 use super::certificate::{Issuer, first_certificate, role_name};
-use super::private_key::read_private_key;
+use super::private_key::{generate_key, read_private_key};
 use crate::limits::{CERTIFICATE_BACKDATE, ROOT_LIFETIME};
 
 /// The common name of a swarm's root CA.
@@ -53,7 +53,7 @@ impl RootSigner {
             what: "the root certificate",
             source,
         };
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(create_error)?;
+        let key = generate_key().map_err(create_error)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         // Use PrintableString, as external CAs do when they cross-sign this root.

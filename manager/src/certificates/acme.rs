@@ -20,6 +20,7 @@ use super::http::Http;
 use super::job::{Job, JobError};
 use super::x509::{for_host, timestamp};
 use super::{dns_challenge, self_test};
+use crate::ca::generate_key;
 use crate::limits::ACME_PAUSE;
 use crate::log_broker::now;
 
@@ -107,7 +108,7 @@ pub(super) async fn order(job: &mut Job<'_>, host: &str) -> Result<Issued, JobEr
     }
     let mut order = opened.map_err(|error| http.classify(error))?;
     // A resumed order keeps its stored key. A new order is stored with a new key before the CA validates anything.
-    let new_key = Sensitive(KeyPair::generate()?.serialize_pem());
+    let new_key = Sensitive(generate_key()?.serialize_pem());
     let stored_order = job.certificate.order.get_or_insert_with(|| AcmeOrder {
         url: order.url().to_owned(),
         key: new_key,

@@ -11,6 +11,7 @@ use shoal_proto::model::{CertificateSubject, ClusterId, Issued, PRIVATE_DOMAINS,
 use time::OffsetDateTime;
 
 use super::job::JobError;
+use crate::ca::generate_key;
 use crate::limits::{CERTIFICATE_BACKDATE, ROUTE_CA_LIFETIME, ROUTE_CERTIFICATE_LIFETIME};
 
 /// Creates the CA. Its name constraints make it useless for public sites, so that it is safer to trust.
@@ -30,7 +31,7 @@ pub(super) fn create_ca(cluster: ClusterId) -> Result<Issued, JobError> {
             .map(GeneralSubtree::IpAddress)
             .into(),
     });
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     Ok(Issued {
         public: params.self_signed(&key)?.pem(),
         private: Sensitive(key.serialize_pem()),
@@ -49,7 +50,7 @@ pub(super) fn sign(tables: &Tables, host: &str) -> Result<Issued, JobError> {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.use_authority_key_identifier_extension = true;
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     Ok(Issued {
         public: params.signed_by(&key, &issuer)?.pem(),
         private: Sensitive(key.serialize_pem()),
@@ -76,4 +77,18 @@ fn valid_for(mut params: CertificateParams, lifetime: Duration) -> CertificatePa
 
 pub(super) fn timestamp(time: OffsetDateTime) -> Timestamp {
     Timestamp(time.unix_timestamp().saturating_mul(1_000_000_000))
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::Id;
+
+    use super::*;
+
+    #[test]
+    fn keys_are_on_the_curve_p256() {
+        let ca = create_ca(ClusterId::from_random(1)).unwrap();
+        let key = KeyPair::from_pem(&ca.private.0).unwrap();
+        assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
 }

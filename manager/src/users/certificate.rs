@@ -15,6 +15,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use shoal_proto::model::{ClusterId, Issued, Sensitive, Timestamp, UserKey};
 use time::OffsetDateTime;
 
+use crate::ca::generate_key;
 use crate::limits::{CERTIFICATE_BACKDATE, USER_CA_LIFETIME};
 
 /// The longest common name that X.509 allows.
@@ -80,7 +81,7 @@ fn sign(mut params: CertificateParams, name: &str, lifetime: Duration, ca: Optio
     params.not_before = now - CERTIFICATE_BACKDATE;
     params.not_after = now + lifetime;
     params.use_authority_key_identifier_extension = ca.is_some();
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     let certificate = match ca {
         Some(ca) => {
             let issuer = Issuer::from_ca_cert_pem(&ca.public, KeyPair::from_pem(&ca.private.0)?)?;
