@@ -145,7 +145,7 @@ fn teams(message: &Message) -> Value {
 fn ntfy(mut head: Builder, message: &Message, item: &Item) -> Result<Request<Full<Bytes>>, String> {
     let token = &message.channel.spec.secret.0;
     if !token.is_empty() {
-        head = head.header(AUTHORIZATION, format!("Bearer {token}"));
+        head = head.header(AUTHORIZATION, format!("Bearer {token}").into_bytes());
     }
     let mut title = message.subject();
     // ntfy decodes the encoded words of RFC 2047 in this header. Encode a title that is not ASCII, or that ntfy would

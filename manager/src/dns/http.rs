@@ -41,7 +41,7 @@ impl<'a> ApiClient<'a> {
             .uri(url)
             .header(CONTENT_TYPE, "application/json");
         if let Some(authorization) = &self.api.authorization {
-            request = request.header(AUTHORIZATION, &authorization.0);
+            request = request.header(AUTHORIZATION, authorization.0.as_bytes());
         }
         let body = body.map(|json| json.to_string()).unwrap_or_default();
         let response = self.client.request(request.body(Full::from(body))?).await?;

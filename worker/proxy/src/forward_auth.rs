@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use crate::body::Body;
 use crate::forward::{Forward, Reply};
 use crate::header_edits::remove_matching;
-use crate::headers::{FORWARDED_HOST, ProxyChallenges};
+use crate::headers::{self, FORWARDED_HOST, ProxyChallenges};
 use crate::limits::{AUTH_BODY_BYTES_MAX, AUTH_TIME};
 use crate::matched::Matched;
 use crate::page::{Answer, wants_html};
@@ -70,7 +70,7 @@ impl AuthRequest {
         ];
         let mut headers = HeaderMap::new();
         for (name, value) in values {
-            headers.insert(name, HeaderValue::try_from(value).map_err(|_| StatusCode::BAD_REQUEST)?);
+            headers.insert(name, headers::value(&value).ok_or(StatusCode::BAD_REQUEST)?);
         }
         if let Some(credentials) = head.headers.get(PROXY_AUTHORIZATION) {
             headers.insert(PROXY_AUTHORIZATION, credentials.clone());
@@ -153,7 +153,7 @@ fn expand_url(template: &str, matched: &Matched<'_>) -> Option<HeaderValue> {
             write!(encoded, "%{byte:02X}").ok()?;
         }
     }
-    HeaderValue::try_from(template.replace(SignIn::URL_PLACEHOLDER, &encoded)).ok()
+    headers::value(&template.replace(SignIn::URL_PLACEHOLDER, &encoded))
 }
 
 /// Turns the sign-in service's refusal into the answer for the client.

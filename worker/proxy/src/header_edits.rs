@@ -83,7 +83,7 @@ impl HeaderEdits {
 fn parse(headers: &[(String, String)]) -> Vec<(HeaderName, HeaderValue)> {
     headers
         .iter()
-        .filter_map(|(name, value)| Some((name.parse().ok()?, value.parse().ok()?)))
+        .filter_map(|(name, value)| Some((name.parse().ok()?, crate::headers::value(value)?)))
         .collect()
 }
 

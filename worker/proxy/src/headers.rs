@@ -126,6 +126,12 @@ pub(crate) fn add_vary(headers: &mut HeaderMap, name: &'static str) {
     }
 }
 
+/// Converts text without control characters to a header value. Unlike `HeaderValue::from_str`, it accepts text that is
+/// not ASCII, which labels and request targets may have.
+pub(crate) fn value(text: &str) -> Option<HeaderValue> {
+    HeaderValue::from_bytes(text.as_bytes()).ok()
+}
+
 /// Returns the protocols in `Upgrade`, except those that carry HTTP, because requests inside such a tunnel would bypass
 /// the routes.
 pub(crate) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {

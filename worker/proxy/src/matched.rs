@@ -62,12 +62,7 @@ impl Matched<'_> {
         let rule = self.rule;
         headers::rewrite_request(head, self.authority.clone(), self.origin, self.is_trusted);
         if rule.options.strip_prefix && !rule.route.path.is_empty() {
-            let prefix = rule
-                .route
-                .path
-                .as_str()
-                .try_into()
-                .map_err(|_| StatusCode::BAD_REQUEST)?;
+            let prefix = headers::value(&rule.route.path).ok_or(StatusCode::BAD_REQUEST)?;
             head.headers.insert(headers::FORWARDED_PREFIX, prefix);
         }
         let forwarded = path::for_task(self.host, rule, self.uri.path(), self.normal);

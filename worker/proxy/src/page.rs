@@ -7,6 +7,7 @@ use hyper::{HeaderMap, Response, StatusCode};
 
 use crate::body::Body;
 use crate::forward::Reply;
+use crate::headers;
 use crate::limits::PAGE_MESSAGES_MAX;
 
 /// The error page names neither the product nor a service.
@@ -122,7 +123,7 @@ fn explanation(status: StatusCode) -> &'static str {
 }
 
 pub(crate) fn redirect(status: StatusCode, location: String) -> Answer {
-    let Ok(location) = location.try_into() else {
+    let Some(location) = headers::value(&location) else {
         return StatusCode::BAD_REQUEST.into();
     };
     let mut reply = plain(status);

@@ -41,7 +41,7 @@ impl Authorization {
     }
 
     fn new(text: &str) -> Option<Self> {
-        let mut value = HeaderValue::from_str(text).ok()?;
+        let mut value = HeaderValue::from_bytes(text.as_bytes()).ok()?;
         value.set_sensitive(true);
         Some(Self(value))
     }

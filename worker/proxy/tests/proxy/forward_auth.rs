@@ -232,6 +232,13 @@ async fn listed_cookies_reach_the_client_even_if_the_task_fails() {
 }
 
 #[tokio::test]
+async fn the_service_learns_a_query_that_is_not_ascii() {
+    let mut proxy = start("http://shop.test forward-auth=AUTH").await;
+    let (_client, asked) = ask(&mut proxy, &get("/a?city=Köln", ""), ADMITTED).await;
+    assert_has(&asked, "X-Forwarded-Uri: /a?city=Köln\n");
+}
+
+#[tokio::test]
 async fn only_a_browser_without_a_session_is_sent_to_sign_in() {
     let mut proxy = start("http://shop.test forward-auth=AUTH sign-in-url=/start?rd={url}").await;
     let page = get("/a?b=1&c", "Accept: text/html\n");

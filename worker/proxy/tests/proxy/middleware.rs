@@ -26,6 +26,17 @@ async fn request_headers_replace_the_clients_in_every_spelling() {
 }
 
 #[tokio::test]
+async fn headers_and_redirects_may_have_text_that_is_not_ascii() {
+    let mut proxy = Proxy::start("http://shop.test request-header.X-City=Köln").await;
+    assert_has(&proxy.forwarded(&get("/", "")).await, "X-City: Köln\n");
+    proxy.set_service(1, "shop.test", &[]).await;
+    assert_has(
+        &proxy.answered(&get("/a?city=Köln", ""), 308).await,
+        "Location: https://shop.test/a?city=Köln\n",
+    );
+}
+
+#[tokio::test]
 async fn response_headers_apply_to_the_tasks_responses_and_to_the_proxys() {
     let options = "security-headers=true response-header.Server= response-header.Referrer-Policy= response-header.A=b";
     let mut proxy = Proxy::start(&format!("shop.test {options} max-body=1")).await;
