@@ -1,12 +1,16 @@
 //! The TLS settings. A certificate is chosen at each handshake, so a renewal touches no connection.
 
+use std::io;
 use std::sync::Arc;
 
-use rustls::ServerConfig;
+use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer;
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::{Acceptor, ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use tokio_rustls::TlsAcceptor;
+use rustls::{NamedGroup, ServerConfig};
+use tokio::net::TcpStream;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
 
 use crate::state::ProxyState;
 
@@ -14,10 +18,10 @@ use crate::state::ProxyState;
 #[derive(Clone)]
 pub(crate) struct Acceptors {
     /// For ordinary clients. The handshake fails if there is no certificate for the name that they ask for.
-    pub(crate) public: TlsAcceptor,
+    pub(crate) public: Handshaker,
     /// For trusted load balancers, which often send no name and check no certificate. They get a default certificate if
     /// none matches. Ordinary clients do not, because it would reveal a site's name to strangers.
-    pub(crate) trusted: TlsAcceptor,
+    pub(crate) trusted: Handshaker,
 }
 
 impl Acceptors {
@@ -31,22 +35,57 @@ impl Acceptors {
             has_default: true,
         };
         Ok(Self {
-            public: acceptor(public)?,
-            trusted: acceptor(trusted)?,
+            public: Handshaker::new(public)?,
+            trusted: Handshaker::new(trusted)?,
         })
     }
 }
 
-fn acceptor(resolver: Resolver) -> Result<TlsAcceptor, rustls::Error> {
-    let mut config = ServerConfig::builder_with_provider(Arc::new(shoal_tls::provider()))
+/// Performs the handshakes of one kind of client.
+///
+/// rustls chooses P-384 whenever both sides support it. Browsers list that group but send no key share for it, so each
+/// handshake would take another round trip, and much more CPU time. Only a client without a faster group gets it.
+#[derive(Clone)]
+pub(crate) struct Handshaker {
+    fast_groups: Arc<ServerConfig>,
+    all_groups: Arc<ServerConfig>,
+}
+
+const FAST_GROUPS: [NamedGroup; 2] = [NamedGroup::X25519, NamedGroup::secp256r1];
+
+impl Handshaker {
+    fn new(resolver: Resolver) -> Result<Self, rustls::Error> {
+        let resolver = Arc::new(resolver);
+        let mut fast = shoal_tls::provider();
+        fast.kx_groups.retain(|group| FAST_GROUPS.contains(&group.name()));
+        Ok(Self {
+            fast_groups: config(fast, Arc::clone(&resolver))?,
+            all_groups: config(shoal_tls::provider(), resolver)?,
+        })
+    }
+
+    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let offered = handshake.client_hello().named_groups().unwrap_or_default();
+        let config = if offered.iter().any(|group| FAST_GROUPS.contains(group)) {
+            &self.fast_groups
+        } else {
+            &self.all_groups
+        };
+        handshake.into_stream(Arc::clone(config)).await
+    }
+}
+
+fn config(provider: CryptoProvider, resolver: Arc<Resolver>) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(resolver));
+        .with_cert_resolver(resolver);
     config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
     config.ignore_client_order = true;
     config.ticketer = Ticketer::new()?;
     config.send_tls13_tickets = 1;
-    Ok(Arc::new(config).into())
+    Ok(Arc::new(config))
 }
 
 #[derive(Debug)]

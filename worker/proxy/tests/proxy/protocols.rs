@@ -11,7 +11,8 @@ use hyper::server::conn::http2 as server;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use rustls::{ClientConfig, HandshakeKind, RootCertStore, SupportedProtocolVersion};
 use shoal_proto::model::{HostRecord, RouteKey, RouteRecord, ServiceRecord};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -21,6 +22,24 @@ use tokio_rustls::TlsConnector;
 use crate::fixture::{Proxy, assert_has, get};
 
 const UPGRADE: &str = "Connection: keep-alive, Upgrade\nUpgrade: websocket\n";
+
+/// Gives `shop.test` a new certificate for `name`, and returns roots with only that one.
+async fn renew(proxy: &mut Proxy, name: &str) -> RootCertStore {
+    let new = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+    let record = HostRecord {
+        pem: (new.signing_key.serialize_pem() + &new.cert.pem()).into_bytes().into(),
+        ..HostRecord::default()
+    };
+    proxy
+        .set(
+            RouteKey::Host("shop.test".to_owned()),
+            RouteRecord::Host(Arc::new(record)),
+        )
+        .await;
+    let mut roots = RootCertStore::empty();
+    roots.add(new.cert.der().clone()).unwrap();
+    roots
+}
 
 /// Gives `shop.test` a new certificate, and connects as a client that trusts only that one.
 async fn renew_and_connect(proxy: &mut Proxy) -> SendRequest<Full<Bytes>> {
@@ -43,19 +62,7 @@ async fn renew_and_connect_with<B>(
 where
     B: Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
 {
-    let new = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
-    let record = HostRecord {
-        pem: (new.signing_key.serialize_pem() + &new.cert.pem()).into_bytes().into(),
-        ..HostRecord::default()
-    };
-    proxy
-        .set(
-            RouteKey::Host("shop.test".to_owned()),
-            RouteRecord::Host(Arc::new(record)),
-        )
-        .await;
-    let mut roots = RootCertStore::empty();
-    roots.add(new.cert.der().clone()).unwrap();
+    let roots = renew(proxy, name).await;
     let mut config = ClientConfig::builder_with_provider(shoal_tls::provider().into())
         .with_protocol_versions(&[version])
         .unwrap()
@@ -69,6 +76,35 @@ where
         .unwrap();
     tokio::spawn(connection);
     Ok(sender)
+}
+
+#[tokio::test]
+async fn a_handshake_needs_no_retry_and_uses_p384_only_as_the_last_choice() {
+    let mut proxy = Proxy::start("shop.test").await;
+    let roots = renew(&mut proxy, "shop.test").await;
+    for groups in [
+        vec![X25519, SECP256R1, SECP384R1],
+        vec![SECP256R1, SECP384R1],
+        vec![SECP384R1],
+    ] {
+        let expected = groups[0].name();
+        let mut provider = shoal_tls::provider();
+        provider.kx_groups = groups;
+        let config = ClientConfig::builder_with_provider(provider.into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots.clone())
+            .with_no_client_auth();
+        let socket = TcpStream::connect(proxy.https).await.unwrap();
+        let connector = TlsConnector::from(Arc::new(config));
+        let stream = connector
+            .connect("shop.test".try_into().unwrap(), socket)
+            .await
+            .unwrap();
+        let (_, session) = stream.get_ref();
+        assert_eq!(session.negotiated_key_exchange_group().unwrap().name(), expected);
+        assert_eq!(session.handshake_kind(), Some(HandshakeKind::Full));
+    }
 }
 
 #[tokio::test]
