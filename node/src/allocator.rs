@@ -39,7 +39,7 @@ pub(crate) fn release_unused_memory() {
 }
 
 /// Turns off transparent huge pages for the heap. Where they are set to `always`, as on Debian and RHEL, each partly
-/// used 2 MiB would be resident in full; mimalloc's `no_thp` only stops it from asking for them.
+/// used 2 MiB would be resident in full; .cargo/config.toml only stops mimalloc from asking for them.
 ///
 /// This covers mimalloc's first arena, one mapping of 1 GiB. `PR_SET_THP_DISABLE` would cover more, but the keeper and
 /// all containers would inherit it.
@@ -84,9 +84,17 @@ mod tests {
 
     #[test]
     fn huge_pages_are_disabled_for_the_heap_but_not_for_child_processes() {
-        let inherited = nix::sys::prctl::get_thp_disable();
+        // The allocator has started before this test, so only the parent process still has the inherited setting.
+        let setting = |pid: u32| {
+            let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+            let line = status.lines().find(|line| line.starts_with("THP_enabled:"));
+            line.unwrap().to_owned()
+        };
         disable_huge_pages().unwrap();
-        assert_eq!(nix::sys::prctl::get_thp_disable(), inherited);
+        assert_eq!(
+            setting(std::process::id()),
+            setting(std::os::unix::process::parent_id())
+        );
 
         let address = heap_address();
         let smaps = fs::read_to_string("/proc/self/smaps").unwrap();
