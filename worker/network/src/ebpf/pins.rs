@@ -124,6 +124,9 @@ impl Pins {
     }
 
     /// Pins a previous build's map in `directory`, if one exists with the same key and value sizes.
+    ///
+    /// aya refuses to load an object whose pinned map has another type, capacity or flags, so such a change needs a new
+    /// name for the map.
     fn share(&self, name: &str, key_bytes: usize, value_bytes: usize, directory: &Path) -> Result<(), EbpfError> {
         for build in self.previous_builds()? {
             let Ok(map) = MapData::from_pin(build.join(name)) else {
