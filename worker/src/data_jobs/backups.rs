@@ -280,6 +280,8 @@ impl BackupRun<'_> {
         success.frozen = taken.frozen;
         success.identities = taken.identities;
         success.linked_paths = taken.linked_paths;
+        // If another node has taken over the data, this snapshot must not become the latest backup.
+        job.wait_for_leader()?;
         let upload = Upload {
             command,
             series,

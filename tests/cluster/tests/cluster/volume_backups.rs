@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
-use shoal_cluster_tests::{Client, Swarm, run_ok, wait_until_eq};
+use shoal_cluster_tests::{Client, Swarm, run, run_ok, wait_until_eq};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -221,41 +222,70 @@ fn no_good_backup_is_given_up() {
     assert_eq!(kinds, ["kept", "manual", "of another swarm", "scheduled"]);
 }
 
-#[test]
-fn a_node_that_is_cut_off_removes_no_backup() {
-    let swarm = Swarm::new(Client::Docker, 1, 1);
-    let manager = &swarm.hosts[0];
-    let worker = &swarm.hosts[1];
-    start(&swarm, "-l shoal.backup.keep=1");
-    let command = "shoal.backup.command=while [ -e /data/pause ]; do touch /data/paused; sleep 0.2; done";
-    for label in [command, "shoal.backup.schedule=* * * * *"] {
+/// Starts `app` with a backup every minute, of which it keeps one, and waits for the first.
+fn start_with_one_backup(swarm: &Swarm, command: &str) {
+    start(swarm, "-l shoal.backup.keep=1");
+    for label in [
+        &format!("shoal.backup.command={command}"),
+        "shoal.backup.schedule=* * * * *",
+    ] {
         swarm
             .cli(0, &["service", "update", "-d", "--label-add", label, "app"])
             .ok();
     }
-    manager.wait_backup_status("app.1", |slot| !slot["Backup"].is_null());
-    let data = worker.data_root().join("volumes/data/_data");
-    fs::write(data.join("pause"), "").unwrap();
-    wait_until_eq("a backup is paused", TIMEOUT * 2, &true, || {
-        data.join("paused").exists()
-    });
+    swarm.hosts[0].wait_backup_status("app.1", |slot| !slot["Backup"].is_null());
+}
 
+/// Cuts the worker off, lets `resume` continue its backup, and waits until that waits for a leader.
+fn continue_without_leader(swarm: &Swarm, resume: impl FnOnce()) {
+    let worker = &swarm.hosts[1];
     let count_in_log = |text: &str| fs::read_to_string(worker.log()).unwrap().matches(text).count();
     let lost_sessions = count_in_log("no session with the manager");
     worker.partition();
     wait_until_eq("the session has ended", TIMEOUT, &true, || {
         count_in_log("no session with the manager") > lost_sessions
     });
-    fs::remove_file(data.join("pause")).unwrap();
-    wait_until_eq("retention waits", TIMEOUT, &1, || {
-        count_in_log("waits until this node has a leader")
+    let waits = count_in_log("waits until this node has a leader");
+    resume();
+    wait_until_eq("the backup waits", TIMEOUT, &true, || {
+        count_in_log("waits until this node has a leader") > waits
     });
-    let snapshots = swarm.directory().join("repository/snapshots");
-    let count_backups = || fs::read_dir(&snapshots).unwrap().count();
-    assert_eq!(count_backups(), 2);
+}
 
-    worker.heal();
-    wait_until_eq("the number of backups", TIMEOUT * 3, &1, count_backups);
+fn count_backups(swarm: &Swarm) -> usize {
+    let snapshots = swarm.directory().join("repository/snapshots");
+    fs::read_dir(snapshots).unwrap().count()
+}
+
+#[test]
+fn a_node_that_is_cut_off_uploads_no_snapshot() {
+    let swarm = Swarm::new(Client::Docker, 1, 1);
+    start_with_one_backup(
+        &swarm,
+        "while [ -e /data/pause ]; do touch /data/paused; sleep 0.2; done",
+    );
+    let data = swarm.hosts[1].data_root().join("volumes/data/_data");
+    fs::write(data.join("pause"), "").unwrap();
+    wait_until_eq("a backup is paused", TIMEOUT * 2, &true, || {
+        data.join("paused").exists()
+    });
+    continue_without_leader(&swarm, || fs::remove_file(data.join("pause")).unwrap());
+    assert_eq!(count_backups(&swarm), 1);
+}
+
+#[test]
+fn a_node_that_is_cut_off_during_an_upload_removes_no_backup() {
+    let swarm = Swarm::new(Client::Docker, 1, 1);
+    start_with_one_backup(&swarm, "true");
+    // restic spends at least half a second on its key before it uploads anything.
+    let pause = "until pid=$(pgrep -P $0 -f 'restic backup'); do sleep 0.05; done; kill -STOP $pid; echo $pid";
+    let daemon = swarm.hosts[1].pid().unwrap().to_string();
+    let restic = run(Command::new("sh").args(["-ec", pause, &daemon]), TIMEOUT * 2);
+    continue_without_leader(&swarm, || drop(run_ok("sh", &["-c", "kill -CONT $0", restic.ok()])));
+    assert_eq!(count_backups(&swarm), 2);
+
+    swarm.hosts[1].heal();
+    wait_until_eq("the number of backups", TIMEOUT * 3, &1, || count_backups(&swarm));
 }
 
 #[test]
