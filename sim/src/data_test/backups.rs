@@ -8,7 +8,7 @@ use std::time::Duration;
 use shoal_manager_core::backups;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Activity, Availability, BackupAction, BackupRecord, ControlError, ControlReply, ControlRequest, DataWork,
+    Activity, Availability, BackupAction, BackupRecord, ControlError, ControlReply, ControlRequest, DataJob, DataWork,
     FAILOVER_AFTER, LEASE_EXPIRY, MovePhase, SecretOrConfigKind, SecretOrConfigSpec, ServiceMode, ServiceSpec,
     Timestamp,
 };
@@ -471,7 +471,7 @@ fn retention_removes_nothing_after_a_failed_restore_even_if_another_succeeds() {
 }
 
 #[test]
-fn the_restore_of_one_replica_stops_the_retention_of_another() {
+fn the_restore_of_one_replica_stops_the_backup_of_another_and_goes_first() {
     let every_minute = [("shoal.backup.schedule", "* * * * *"), ("shoal.backup.keep", "1")];
     let mut spec = labelled(&[BACKUPS, &every_minute].concat());
     spec.task.container.mounts = vec![mount(PER_SLOT, "/data")];
@@ -491,6 +491,10 @@ fn the_restore_of_one_replica_stops_the_retention_of_another() {
         let restored = swarm.tables().unwrap().backup_record_of("db", 2).unwrap();
         if restored.switch.is_none() {
             return true;
+        }
+        let is_queued = |job: &DataJob| job.issued_at.is_none() && matches!(job.work, DataWork::Restore { .. });
+        if restored.jobs.iter().any(is_queued) {
+            assert_eq!(running_retention(swarm, "db"), None, "a backup delays the restore");
         }
         assert_ne!(running_retention(swarm, "db"), Some(vec!["last=1".to_owned()]));
         false

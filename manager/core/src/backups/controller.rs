@@ -441,10 +441,12 @@ fn issue_jobs(draft: &mut Draft<'_>) {
 ///
 /// - A job waits while an earlier one has yet to rename trees on its node.
 /// - A job that locks or reads the repository waits for the jobs that conflict with it.
+/// - A scheduled backup also waits for the queued restores from its repository, which it would otherwise delay.
 /// - A node gets its follow-up jobs one at a time, and likewise its drills.
 fn must_wait(draft: &Draft<'_>, job: &DataJob, earlier: &[DataJob]) -> bool {
     let on_same_node = || earlier.iter().filter(|other| other.node == job.node);
-    if awaits_other_record(draft, job) || on_same_node().any(|other| other.work.renames_trees()) {
+    let awaits_rename = awaits_other_record(draft, job) || on_same_node().any(|other| other.work.renames_trees());
+    if awaits_rename || yields_to_restore(draft, job) {
         true
     } else if job.work.locks_repository() {
         earlier.iter().any(|other| other.work.locks_repository()) || is_repository_busy(draft, &job.work)
@@ -470,6 +472,16 @@ fn awaits_other_record(draft: &Draft<'_>, job: &DataJob) -> bool {
     let has_same_tree = |other: &DataJob| other.trees.iter().any(is_shared);
     let mut node_jobs = draft.tables.node_data_jobs(job.node);
     node_jobs.any(|(record, other)| record.id != draft.record.id && other.work.renames_trees() && has_same_tree(other))
+}
+
+fn yields_to_restore(draft: &Draft<'_>, job: &DataJob) -> bool {
+    let is_scheduled = matches!(job.work, DataWork::Backup { is_scheduled: true, .. });
+    let Some((location, _)) = &draft.record.repository else {
+        return false;
+    };
+    let others = users_of(draft.tables, location).filter(|other| other.id != draft.record.id);
+    let is_queued_restore = |job: &DataJob| job.issued_at.is_none() && matches!(job.work, DataWork::Restore { .. });
+    is_scheduled && others.flat_map(|other| &other.jobs).any(is_queued_restore)
 }
 
 /// Returns whether an issued job of any record that uses the same repository conflicts with `work`.
