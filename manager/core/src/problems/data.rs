@@ -35,6 +35,9 @@ const SEE_STATUS: &str = "Run `shoal backup status` to see the cause and the age
 const CHECK_STORAGE: &str =
     "Check that the storage is up, has free space and quota, and lets the node write. Its own log may have the reason.";
 
+const FREE_NEW_LOCATION: &str = "Retention removes nothing in a newly set location until a backup has succeeded there. \
+    Enlarge the storage, or remove backups that you no longer need with restic forget --prune.";
+
 /// The words with which restic reports that it does not trust a storage's certificate.
 const UNKNOWN_CA: &str = "certificate signed by unknown authority";
 
@@ -501,6 +504,8 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
             record.subject()
         );
         (restore, "To keep the present data instead,")
+    } else if failure == Some(BackupFailure::Storage) && record.backup.is_none() && cause.contains("no space left") {
+        (FREE_NEW_LOCATION.to_owned(), "Then")
     } else if let Some(remedy) = remedy_in(cause) {
         (remedy, "Then")
     } else if has_succeeded {

@@ -62,6 +62,19 @@ pub(super) fn end_jobs(swarm: &mut Swarm, result: Result<DataJobSuccess, String>
     swarm.wait(170);
 }
 
+#[test]
+fn a_full_storage_without_a_successful_backup_is_not_left_to_retention() {
+    let mut swarm = with_default_backups();
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    end_jobs(
+        &mut swarm,
+        Err("restic: write /backups/data/1: no space left on device".to_owned()),
+    );
+    expect(&mut swarm, "no space left", "shoal backup create shop_db.1");
+    let fix = &swarm.records(false)[0].problem.fix;
+    assert!(fix.starts_with("Retention removes nothing"), "{fix}");
+}
+
 fn report_jobs(swarm: &mut Swarm, result: Result<DataJobSuccess, String>) {
     let report = DataJobReport {
         result: Some(result),
