@@ -44,7 +44,7 @@ impl Acceptors {
 /// Performs the handshakes of one kind of client.
 ///
 /// rustls chooses P-384 whenever both sides support it. Browsers list that group but send no key share for it, so each
-/// handshake would take another round trip, and much more CPU time. Only a client without a faster group gets it.
+/// handshake would take another round trip, and much more CPU time. Only a client that prefers it gets it.
 #[derive(Clone)]
 pub(crate) struct Handshaker {
     fast_groups: Arc<ServerConfig>,
@@ -67,7 +67,10 @@ impl Handshaker {
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let offered = handshake.client_hello().named_groups().unwrap_or_default();
-        let config = if offered.iter().any(|group| FAST_GROUPS.contains(group)) {
+        let supported = &self.all_groups.crypto_provider().kx_groups;
+        let is_supported = |name: &&NamedGroup| supported.iter().any(|group| group.name() == **name);
+        let preferred = offered.iter().find(is_supported);
+        let config = if preferred.is_some_and(|name| FAST_GROUPS.contains(name)) {
             &self.fast_groups
         } else {
             &self.all_groups

@@ -79,12 +79,13 @@ where
 }
 
 #[tokio::test]
-async fn a_handshake_needs_no_retry_and_uses_p384_only_as_the_last_choice() {
+async fn a_handshake_uses_the_clients_first_group_and_needs_no_retry() {
     let mut proxy = Proxy::start("shop.test").await;
     let roots = renew(&mut proxy, "shop.test").await;
     for groups in [
         vec![X25519, SECP256R1, SECP384R1],
         vec![SECP256R1, SECP384R1],
+        vec![SECP384R1, X25519],
         vec![SECP384R1],
     ] {
         let expected = groups[0].name();
