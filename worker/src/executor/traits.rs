@@ -191,6 +191,6 @@ pub(crate) trait DataJobs: Debug + Send + Sync {
     /// Makes a job end soon. Its future still yields a result.
     fn cancel(&self, id: DataJobId);
 
-    /// Says whether the node has a confirmed leader. Without one, no job adds or removes a slot's backups.
+    /// Sets whether a quorum has confirmed this node's leader. Until it has, uploads of volumes and retention wait.
     fn set_leader_confirmed(&self, is_confirmed: bool);
 }
