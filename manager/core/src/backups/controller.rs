@@ -140,7 +140,10 @@ impl Controller {
             self.poll_at = pending.now() + BACKUP_POLL;
             self.poll(pending.tables());
         }
-        for id in std::mem::take(&mut self.due) {
+        let mut due = Vec::from_iter(std::mem::take(&mut self.due));
+        // The first record to be examined gets a free repository, so this order makes its users take turns.
+        due.sort_by_cached_key(|id| last_backup_attempt(pending.tables(), *id));
+        for id in due {
             if pending.weight() >= BATCH_WEIGHT {
                 self.due.insert(id);
                 continue;
@@ -165,6 +168,10 @@ impl Controller {
             execute_all(pending, random, steps);
         }
     }
+}
+
+fn last_backup_attempt(tables: &Tables, id: BackupRecordId) -> Option<Timestamp> {
+    Some(tables.backup_record(id)?.outcomes.get(&Activity::Backup)?.at)
 }
 
 /// Returns whether the change is about a service or a new task that has data for snapshots.

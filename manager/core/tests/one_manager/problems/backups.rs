@@ -5,9 +5,9 @@ use std::time::Duration;
 use shoal_manager_core::Input;
 use shoal_manager_core::backups::warnings;
 use shoal_proto::model::{
-    Activity, ActorKind, BackupAction, ControlRequest, DataIdentity, DataJobReport, DataJobReports, DataJobSuccess,
-    Departure, MountKind, NodePressure, Rotation, Rule, SecretOrConfigKind, SecretOrConfigSpec, Severity,
-    SnapshotOptions, Timestamp, VolumeReport, VolumeStorage,
+    Activity, ActorKind, BackupAction, ControlRequest, DataIdentity, DataJobId, DataJobReport, DataJobReports,
+    DataJobSuccess, Departure, MountKind, NodePressure, Rotation, Rule, SecretOrConfigKind, SecretOrConfigSpec,
+    Severity, SnapshotOptions, Timestamp, VolumeReport, VolumeStorage,
 };
 
 use super::causes::{expect, labelled};
@@ -203,6 +203,46 @@ fn the_hold_of_retention_outlasts_the_service_and_ends_after_three_days() {
     swarm.host.advance(Duration::from_hours(3 * 24));
     swarm.wait(30);
     assert!(!is_held(&swarm));
+}
+
+/// Returns a swarm in which each replica of `shop_db` has its own volume, and is backed up every minute.
+fn with_frequent_backups(replicas: u64) -> Swarm {
+    let mut swarm = with_default_backups();
+    let mut spec = with_volume(on_worker(in_stack("shop", "db", service("db", replicas))));
+    spec.task.container.mounts[0].kind = MountKind::Volume {
+        source: "data-{{.Task.Slot}}".to_owned(),
+        options: Default::default(),
+    };
+    spec.labels
+        .insert("shoal.backup.schedule".to_owned(), "* * * * *".to_owned());
+    swarm.release(spec, false);
+    swarm.wait(5);
+    swarm
+}
+
+/// Returns the slot of `shop_db` that is being backed up, and its job.
+fn running_backup(swarm: &Swarm) -> Option<(u64, DataJobId)> {
+    let records = swarm.host.plane.tables().backup_records();
+    records.filter(|record| record.service == "shop_db").find_map(|record| {
+        let job = record.job(Activity::Backup)?;
+        job.issued_at.map(|_| (record.slot, job.id))
+    })
+}
+
+#[test]
+fn replicas_take_turns_if_their_backups_outlast_the_schedule() {
+    let mut swarm = with_frequent_backups(3);
+    for _check_of_each_replica in 0..3 {
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    }
+    let mut slots = Vec::new();
+    for _ in 0..9 {
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+        slots.extend(running_backup(&swarm).map(|(slot, _)| slot));
+    }
+    let mut last_round = slots.split_off(slots.len() - 3);
+    last_round.sort_unstable();
+    assert_eq!(last_round, [1, 2, 3], "after {slots:?}");
 }
 
 #[test]
