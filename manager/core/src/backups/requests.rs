@@ -284,7 +284,7 @@ fn begin(draft: &mut Draft<'_>, reference: &str, request: &BackupAction) -> Resu
             {
                 return Err(format!("its {} is committed", switch.activity()));
             }
-            cancel(draft, "cancelled");
+            cancel_keeping_warning(draft);
             // Restart the schedule, so that a cancelled backup is not due again at once.
             draft.record.scheduled_until = Timestamp::default();
         }
@@ -414,6 +414,18 @@ fn stop_scheduled_backup(draft: &mut Draft<'_>) -> Option<Timestamp> {
     };
     draft.record.jobs.retain(|job| !is_scheduled(job));
     Some(before_start)
+}
+
+/// Cancels the work in progress. What the last backup has warned of, such as shrunken data, is still true.
+fn cancel_keeping_warning(draft: &mut Draft<'_>) {
+    let earlier = draft.record.outcomes.get(&Activity::Backup).cloned();
+    cancel(draft, view::CANCELLED);
+    if let Some(earlier) = earlier
+        && let Some(outcome) = draft.record.outcomes.get_mut(&Activity::Backup)
+    {
+        outcome.details.warning = earlier.details.warning;
+        outcome.details.shrunk_since = earlier.details.shrunk_since;
+    }
 }
 
 /// Fails every activity in progress with this reason. The jobs that publish or delete a copy stay.

@@ -22,6 +22,9 @@ use crate::store::Tables;
 use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, check_node, is_up};
 use crate::volumes::records::home_name;
 
+/// The outcome of work that `shoal backup cancel` has ended.
+pub(super) const CANCELLED: &str = "cancelled";
+
 /// Describes a record for clients, with the progress of its jobs and its problems.
 pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &BackupRecord, now: Timestamp) -> BackupView {
     let slot = BackedUpSlot::new(tables, record);
@@ -141,6 +144,8 @@ pub(crate) enum BackupFault {
     Failed,
     /// The first default backup has failed ahead of the schedule, which has yet to make an attempt.
     FailedEarly,
+    /// A user has cancelled the last backup. Nothing else is wrong.
+    Cancelled,
     /// The last backup has succeeded with a warning.
     Warned,
     /// They are impossible, late, damaged, incomplete or not scheduled.
@@ -161,11 +166,13 @@ pub(crate) fn backup_problem(
     if let Some(text) = failure(record, Activity::Check, "backups are not possible") {
         return Some((BackupFault::Failed, text));
     }
-    if let Some(text) = failure(record, Activity::Backup, "the last backup failed") {
+    let last_attempt = record.outcomes.get(&Activity::Backup);
+    let is_cancelled = last_attempt.is_some_and(|outcome| outcome.failures > 0 && outcome.message == CANCELLED);
+    if !is_cancelled && let Some(text) = failure(record, Activity::Backup, "the last backup failed") {
         let is_first = record.backup.is_none() && slot.has_default_backups();
         let schedule = settings.schedule.as_ref();
         let due = schedule.and_then(|schedule| schedule.after(record.scheduled_until));
-        let failed_at = record.outcomes.get(&Activity::Backup)?.at;
+        let failed_at = last_attempt?.at;
         let is_early = due.is_some_and(|due| failed_at < due) && late_backup(settings, record, now).is_none();
         let fault = if is_first && is_early {
             BackupFault::FailedEarly
@@ -192,8 +199,10 @@ pub(crate) fn backup_problem(
     if was_restored_after_shrink(record) {
         warning = None;
     }
-    let text = warning.or(gap)?;
-    Some((fault, text))
+    if let Some(text) = warning.or(gap) {
+        return Some((fault, text));
+    }
+    is_cancelled.then(|| (BackupFault::Cancelled, "the last backup was cancelled".to_owned()))
 }
 
 /// Returns whether the last backup found the data shrunk, and a backup from before that has been restored since.

@@ -210,8 +210,11 @@ struct CopyProblem<'a> {
 
 impl CopyProblem<'_> {
     fn severity(&self) -> Severity {
+        let last_attempt = self.record.outcomes.get(&self.activity);
+        let is_repeated = last_attempt.is_some_and(|outcome| outcome.failures > 1);
         match self.fault {
-            Some(BackupFault::FailedEarly) => Severity::Warning,
+            Some(BackupFault::Cancelled) if is_repeated => Severity::Critical,
+            Some(BackupFault::FailedEarly | BackupFault::Cancelled) => Severity::Warning,
             Some(BackupFault::Failed | BackupFault::Lacking | BackupFault::Warned) | None => Severity::Critical,
         }
     }
@@ -222,6 +225,8 @@ impl CopyProblem<'_> {
         let left_out = BackedUpSlot::new(tables, self.record).left_out_of_group();
         if self.fault == Some(BackupFault::Warned) {
             "has succeeded with a warning"
+        } else if self.fault == Some(BackupFault::Cancelled) {
+            "was cancelled"
         } else if has_lost_files || (self.activity == Activity::Backup && is_damaged(self.record)) {
             "is damaged"
         } else if left_out.is_some_and(|gap| gap == self.description) {
@@ -342,7 +347,7 @@ fn add_intact_copy_problem(check: &mut Check<'_>, problem: &CopyProblem<'_>) -> 
     }
     let found = match problem.fault {
         Some(BackupFault::Warned) => intact_copies::shrunk_data(record),
-        Some(BackupFault::Failed | BackupFault::FailedEarly | BackupFault::Lacking) => None,
+        Some(BackupFault::Failed | BackupFault::FailedEarly | BackupFault::Cancelled | BackupFault::Lacking) => None,
         None => intact_copies::unmet_constraint(&slot, record, &problem.description),
     };
     let Some((title, fix)) = found else { return false };
@@ -384,12 +389,14 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     };
     let has_succeeded = fault == Some(BackupFault::Warned);
     let has_failed = matches!(fault, Some(BackupFault::Failed | BackupFault::FailedEarly));
+    let is_cancelled = fault == Some(BackupFault::Cancelled);
     let failure = BackupFailure::of(record, activity);
     let title = format!("The {copy} of {owner} {state}");
     let uses_default = slot.has_default_backups() || (service.is_empty() && default_backups::is_enabled(tables));
 
     let may_name_other_services = may_name_other_services(&slot, service);
     let cause = match &failure {
+        _ if is_cancelled => "A user ran `shoal backup cancel`, so the latest data has no backup.".to_owned(),
         _ if may_name_other_services => format!("It {state}."),
         Some(BackupFailure::Command(code)) => describe_command_exit(*code),
         Some(BackupFailure::FreezeLimit) => describe_freeze_limit(&slot),
@@ -418,6 +425,9 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     let fix = if is_data_missing {
         // This advice has its own order, in which giving the data up comes last.
         format!("{SEE_STATUS}{}", recovery_advice(tables, &[record]))
+    } else if is_cancelled {
+        let opening = "To make it before the next one is due,";
+        repetition_advice(record, opening).trim_start().to_owned()
     } else if activity != Activity::Backup {
         let step = repair.or_else(|| remedy_in(&cause));
         format!("{} Shoal keeps trying.", step.as_deref().unwrap_or(SEE_STATUS))

@@ -106,6 +106,55 @@ fn a_first_backup_that_fails_early_is_not_critical() {
     assert!(records[0].problem.title.ends_with("has failed"), "{records:#?}");
 }
 
+fn request(swarm: &mut Swarm, request: BackupAction) {
+    let reference = "shop_db".to_owned();
+    swarm.send(ControlRequest::RequestBackupAction { reference, request });
+}
+
+/// Makes a backup that ends with `earlier`, and cancels the next one.
+fn with_cancelled_backup(earlier: DataJobSuccess) -> Swarm {
+    let mut swarm = with_default_backups();
+    for _check_then_backups in 0..3 {
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    }
+    request(&mut swarm, BackupAction::Backup);
+    swarm.wait(5);
+    end_jobs(&mut swarm, Ok(earlier));
+    request(&mut swarm, BackupAction::Backup);
+    request(&mut swarm, BackupAction::Cancel);
+    swarm.wait(170);
+    swarm
+}
+
+#[test]
+fn a_cancelled_backup_does_not_hide_that_the_data_has_shrunk() {
+    let mut swarm = with_cancelled_backup(DataJobSuccess {
+        warning: "the data has shrunk".to_owned(),
+        shrunk_since: Some(Timestamp(1_600_000_000_000_000_000)),
+        ..DataJobSuccess::default()
+    });
+    let problem = &swarm.list(ActorKind::Host, None)[0].problem;
+    assert_eq!(problem.severity, Severity::Critical);
+    assert!(problem.fix.contains("restore shop_db.1 --at"), "{problem:#?}");
+}
+
+#[test]
+fn a_cancelled_backup_is_a_warning_that_the_next_backup_ends() {
+    let mut swarm = with_cancelled_backup(DataJobSuccess::default());
+    let records = swarm.announced();
+    assert_eq!(records.len(), 1, "{records:#?}");
+    let problem = &records[0].problem;
+    assert_eq!(problem.severity, Severity::Warning);
+    assert_eq!(problem.title, "The backup of shop_db.1 was cancelled");
+    assert!(problem.fix.contains("`shoal backup create shop_db.1`"), "{problem:#?}");
+
+    request(&mut swarm, BackupAction::Backup);
+    swarm.wait(5);
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    swarm.wait(300);
+    assert_eq!(swarm.listed(), []);
+}
+
 #[test]
 fn an_outage_of_the_storage_is_one_message() {
     let mut swarm = with_default_backups();
