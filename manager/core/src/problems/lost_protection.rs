@@ -281,7 +281,7 @@ fn of_backups_or_schedule(tables: &Tables, before: &ServiceSpec, service: &Servi
         let title = format!("Job {name} no longer runs");
         let cause = "It was scaled to 0, so its scheduled runs are skipped.";
         let fix = format!(
-            "To let it run again, {}. A run in progress continues; `shoal service update --label-add {STOPPED}=true \
+            "To let it run again, {}. A running task continues, without retries; `shoal service update --label-add {STOPPED}=true \
              {name}` ends it.",
             one_replica(after)
         );

@@ -189,22 +189,27 @@ fn clean_up_old_runs(tables: &Tables, service: &Service) -> Plan {
 }
 
 /// Replaces a scheduled run's outdated tasks that wait for a retry or for a node. The update may have repaired the job,
-/// and a task with the earlier spec would only delay the next run.
+/// and a task with the earlier spec would only delay the next run. If the job is scaled to 0, such tasks are only ended.
 fn replace_outdated_tasks(tables: &Tables, service: &Service, plan: &mut Plan) {
     if service.cron_state.is_none() {
         return;
     }
+    let starts_no_task = is_scaled_to_zero(&service.spec);
     for task in tables.service_tasks(service.id) {
         let is_waiting_retry = task.failures > 0 && task.desired == TaskState::Ready;
         let awaits_node = is_live(task) && task.status.state == TaskState::Pending;
         let is_active = || service.active_iterations().any(|run| task.job_iteration == Some(run));
-        if !(is_waiting_retry || awaits_node) || !is_active() || is_current(tables, service, task) {
+        let is_outdated = || starts_no_task || !is_current(tables, service, task);
+        if !(is_waiting_retry || awaits_node) || !is_active() || !is_outdated() {
             continue;
         }
         plan.push(Step::SetDesired {
             task: task.id,
             state: TaskState::Shutdown,
         });
+        if starts_no_task {
+            continue;
+        }
         plan.push(Step::Create {
             service: service.id,
             slot: Slot::of(task),

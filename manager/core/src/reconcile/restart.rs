@@ -15,6 +15,7 @@ use std::time::Duration;
 use shoal_proto::model::{RestartCondition, Service, Task, TaskId, TaskReason, TaskState, Timestamp, Version};
 
 use super::compose::{ended_for_maintenance, ends_with_host};
+use super::job::is_scaled_to_zero;
 use super::migration::{Migrations, is_paused, should_migrate};
 use super::restart_policy::may_restart;
 use super::unreachable::is_presumed_running;
@@ -171,7 +172,8 @@ impl SlotView<'_> {
             (displaced && !has_run_once) || stopped_with_owner(task) || ended_for_maintenance(self.tables, task);
         let may_be_replaced =
             (is_blameless && !must_not_repeat(self.tables, task)) || may_restart(self.service, &self.tasks, task);
-        let is_unwanted = is_replaced || is_global_evacuation || is_of_ended_run;
+        let is_unwanted =
+            is_replaced || is_global_evacuation || is_of_ended_run || is_scaled_to_zero(&self.service.spec);
         !is_unwanted && may_be_replaced && !self.is_served_by_earlier_task(index)
     }
 
