@@ -65,7 +65,7 @@ pub use facts::{CopyOnNode, HOMES_VERSION, Input, SwarmFacts};
 pub use image_time::image_deployed_at;
 pub use intent::{Builds, ImageUpdates, Intent, Meaning, Names, Recreate};
 pub use life_cycle::{keep_mode, let_complete};
-pub use manual_changes::undone_changes;
+pub use manual_changes::{undone_changes, undone_stops};
 pub use named_paths::NamedPaths;
 pub use old_swarm::{check_old_swarm, forbid_creation};
 pub use other_stacks::{OtherCopies, OtherCopy, UnreachableCopy};

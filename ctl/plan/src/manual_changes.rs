@@ -23,7 +23,7 @@ pub fn undone_changes(release: &Revision, history: &[Revision]) -> Vec<String> {
     }
     for service in release.services.iter().filter(|service| service.action == "update") {
         for change in &service.changes {
-            // `shoal compose` stops and starts services with this label, which no file has.
+            // No file has this label, so `undone_stops` has its own advice.
             if change.field.ends_with(STOPPED) {
                 continue;
             }
@@ -41,6 +41,26 @@ pub fn undone_changes(release: &Revision, history: &[Revision]) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// Returns a warning if `release` starts services that are stopped, as alerts advise for a harmful job. The history
+/// does not record a stop.
+#[must_use]
+pub fn undone_stops(release: &Revision) -> Option<String> {
+    let is_start = |change: &FieldChange| change.field.ends_with(STOPPED) && change.before.as_deref() == Some("true");
+    let services = release.services.iter();
+    let started: Vec<&str> = services
+        .filter(|service| service.action == "update" && service.changes.iter().any(is_start))
+        .map(|service| service.name.as_str())
+        .collect();
+    if started.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "WARNING: this release undoes the stop of {}; to stop a service again, run `shoal service update --label-add \
+         {STOPPED}=true SERVICE`",
+        started.join(", ")
+    ))
 }
 
 /// Returns the last revision that changed the service, if it was a manual removal.
@@ -151,6 +171,19 @@ mod tests {
             let text = warnings(&revisions);
             assert_eq!(text.contains("removal of shop_web (revision 1)"), is_reported, "{text}");
         }
+    }
+
+    #[test]
+    fn the_start_of_a_stopped_service_is_reported() {
+        let mut release = history(&[("deploy", 32, 64)]).remove(0);
+        assert_eq!(undone_stops(&release), None);
+        release.services[0].changes.push(FieldChange {
+            field: format!("Labels.{STOPPED}"),
+            before: Some("true".to_owned()),
+            after: None,
+        });
+        let warning = undone_stops(&release).unwrap();
+        assert!(warning.contains("the stop of shop_web;"), "{warning}");
     }
 
     #[test]

@@ -146,7 +146,7 @@ impl DeployFlags {
             .json(&request);
         let response = call.fetch::<Revision>().await.map_err(Error::or_unsupported);
         if let Ok(revision) = &response {
-            manual_changes::warn_if_undone(client, revision).await;
+            manual_changes::warn_if_undone(client, revision, self.intent.meaning).await;
         }
         if is_atomic || flags.dry_run {
             if !self.prune {

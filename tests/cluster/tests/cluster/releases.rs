@@ -210,6 +210,13 @@ fn both_clients_share_the_order_and_the_history() {
             "Labels.tier goes from data back to unset",
         ],
     );
+    project
+        .shoal("service update -d --label-add shoal.stopped=true shop_web")
+        .ok();
+    assert_has(
+        &project.shoal("stack deploy --dry-run -c compose.yaml shop").err,
+        &["undoes the stop of shop_web"],
+    );
 
     project.shell("docker stack rm shop").ok();
     assert_has(
