@@ -2,6 +2,7 @@
 //!
 //! The runtime and the network crates check the kernel features that they use. No check changes the host.
 
+mod programs;
 pub(crate) mod swarm;
 
 use std::io::ErrorKind;
@@ -16,6 +17,7 @@ use shoal_proto::model::PortProtocol::{self, Tcp, Udp};
 use shoal_proto::model::{LogConfig, LogDriver};
 use shoal_runtime::host::Severity;
 
+use self::programs::{output_in_time, status_in_time};
 use crate::daemon::runtime_binary;
 use crate::limits::{LOW_DISK_BYTES, MIN_KERNEL, MIN_KERNEL_USERNS_REMAP};
 use crate::settings::Settings;
@@ -85,9 +87,9 @@ pub(crate) fn host_checks(settings: &Settings) -> Vec<DoctorCheck> {
 
 /// Running containers do not need the program, so its loss shows only at the keeper's next start.
 fn unusable_runtime(program: &Path) -> Option<DoctorCheck> {
-    let reason = match Command::new(program).arg("--version").output() {
-        Ok(output) if output.status.success() => return None,
-        Ok(output) => output.status.to_string(),
+    let reason = match status_in_time(Command::new(program).arg("--version")) {
+        Ok(status) if status.success() => return None,
+        Ok(status) => status.to_string(),
         Err(error) => error.to_string(),
     };
     Some(error(
@@ -167,8 +169,8 @@ fn network(check: HostCheck) -> DoctorCheck {
 }
 
 fn restic() -> DoctorCheck {
-    match Command::new("restic").arg("version").output() {
-        Ok(output) if output.status.success() => ok("restic", "installed"),
+    match status_in_time(Command::new("restic").arg("version")) {
+        Ok(status) if status.success() => ok("restic", "installed"),
         Err(error) if error.kind() == ErrorKind::NotFound => warning(
             "restic",
             "not installed, so this node cannot create or restore backups",
@@ -176,16 +178,14 @@ fn restic() -> DoctorCheck {
         ),
         Ok(_) | Err(_) => warning(
             "restic",
-            "installed, but restic version fails, so this node cannot create or restore backups",
+            "installed, but restic version fails or hangs, so this node cannot create or restore backups",
             "install it again, such as with apt install --reinstall restic",
         ),
     }
 }
 
 fn clock() -> DoctorCheck {
-    let output = Command::new("timedatectl")
-        .args(["show", "--property=NTPSynchronized", "--value"])
-        .output();
+    let output = output_in_time(Command::new("timedatectl").args(["show", "--property=NTPSynchronized", "--value"]));
     let fix = "run an NTP client such as chrony or systemd-timesyncd; certificates and cron jobs depend on the time";
     match output.as_ref().map(|output| output.stdout.trim_ascii()) {
         Ok(b"yes") => ok("clock", "synchronized"),

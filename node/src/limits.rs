@@ -129,6 +129,11 @@ pub(crate) const MIN_KERNEL_USERNS_REMAP: (u32, u32) = (5, 19);
 /// `shoal doctor` warns below this much free space, which is about one large image.
 pub(crate) const LOW_DISK_BYTES: u64 = 1 << 30;
 
+/// How long `shoal doctor` waits for a program such as restic, and how often it looks whether that has exited. Loading
+/// a large program can take seconds on a busy host.
+pub(crate) const DOCTOR_PROGRAM_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const DOCTOR_PROGRAM_POLL: Duration = Duration::from_millis(10);
+
 /// How long `shoal doctor` waits for a manager to accept a connection.
 pub(crate) const DOCTOR_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
