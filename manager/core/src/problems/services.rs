@@ -782,6 +782,10 @@ impl AvailabilityRules<'_> {
         }
         let has_scheduled_retry =
             service.cron_state.is_some() && check.tables.service_tasks(service.id).any(|task| is_retrying(task));
+        if job::is_scaled_to_zero(&service.spec) {
+            let scale = remedies::one_replica(&service.spec);
+            fix = format!("{fix} It is scaled to 0, so before it can run again, {scale}.");
+        }
         if has_scheduled_retry {
             fix = format!("{fix} {}", schedules::retry_advice(name));
         } else if !task_fixes::has_retry(&fix, name) {

@@ -12,6 +12,8 @@ use crate::limits::{MISSED_RUNS_PER_PASS, RUNS_AT_ONCE};
 use crate::plan::{Plan, Step};
 use crate::store::Tables;
 
+const NO_REPLICAS: &str = "the job had 0 replicas";
+
 /// Plans the runs of one service. The plan's wake time is also a wall-clock time.
 #[must_use]
 pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
@@ -69,7 +71,14 @@ impl CronContext<'_> {
     fn evaluate(&mut self, plan: &mut Plan) {
         if self.state.run_requested && !self.is_busy() {
             self.state.run_requested = false;
-            self.start_run(self.now);
+            if self.has_tasks {
+                self.start_run(self.now);
+            } else {
+                self.state.last_skipped = Some(SkippedRun {
+                    due: self.now,
+                    reason: NO_REPLICAS.to_owned(),
+                });
+            }
         }
         let Some(first) = self.schedule.after(self.state.processed_until) else {
             return;
@@ -93,7 +102,7 @@ impl CronContext<'_> {
         let late = self.now.since(due);
         if !self.has_tasks || self.schedule.start_deadline.is_some_and(|deadline| late > deadline) {
             let reason = if !self.has_tasks {
-                "the job had 0 replicas"
+                NO_REPLICAS
             } else if self.is_busy() {
                 "the previous run was still running"
             } else {
@@ -234,6 +243,23 @@ mod tests {
                 assert_eq!(catch_up(concurrency, now), [now], "{concurrency}, {missed} missed");
             }
         }
+    }
+
+    #[test]
+    fn a_manual_run_without_tasks_is_skipped() {
+        let mut context = CronContext {
+            schedule: &every_minute("forbid"),
+            has_tasks: false,
+            state: CronState {
+                processed_until: minute(1),
+                run_requested: true,
+                ..CronState::default()
+            },
+            now: minute(1),
+        };
+        context.evaluate(&mut Plan::default());
+        assert_eq!(context.state.runs, []);
+        assert_eq!(context.state.last_skipped.unwrap().reason, NO_REPLICAS);
     }
 
     #[test]
