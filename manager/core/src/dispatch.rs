@@ -22,8 +22,8 @@ use std::sync::Arc;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    BackupRecord, NetworkId, Node, NodeId, NodeState, ROUTE, Revision, RouteSpec, SecretOrConfigId, Service, ServiceId,
-    Task, TaskId, Timestamp, Volume, VolumeRecord,
+    Activity, BackupRecord, NetworkId, Node, NodeId, NodeState, ROUTE, Revision, RouteSpec, SecretOrConfigId, Service,
+    ServiceId, Task, TaskId, Timestamp, Volume, VolumeRecord,
 };
 
 use crate::output::CloseReason;
@@ -216,6 +216,7 @@ impl Dispatcher {
                 self.discovery.stale.networks = true;
                 // The swarm's labels set whether tasks wait for their volumes.
                 self.mark_local_volumes(tables.volume_records());
+                self.mark_backups(tables.backup_records());
             }
             // The data is immutable, and an object that tasks refer to cannot be removed.
             Change::SecretOrConfig(_) => {}
@@ -250,6 +251,13 @@ impl Dispatcher {
             Change::Node(node) => return self.on_node_change(node, tables),
         }
         None
+    }
+
+    /// Marks the backups in progress, whose nodes must learn of a change of their retention.
+    fn mark_backups<'a>(&mut self, records: impl Iterator<Item = &'a Arc<BackupRecord>>) {
+        for job in records.filter_map(|record| record.job(Activity::Backup)) {
+            self.mark_stale(job.node, |stale| stale.data_jobs = true);
+        }
     }
 
     fn on_backup_record_change(&mut self, object: &Difference<BackupRecord>, tables: &Tables) {
@@ -392,6 +400,7 @@ impl Dispatcher {
             && let Some(spec) = new_spec.or(old_spec)
         {
             self.mark_local_volumes(tables.service_volume_records(&spec.name));
+            self.mark_backups(tables.service_backup_records(&spec.name));
         }
         self.discovery.stale.services.insert(id);
         self.discovery
