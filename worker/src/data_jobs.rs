@@ -117,6 +117,12 @@ impl DataJobs for JobRunner {
         }
     }
 
+    fn skip_retention(&self, id: DataJobId) {
+        if let Some(job) = self.jobs.borrow().get(&id) {
+            job.skip_retention();
+        }
+    }
+
     fn set_leader_confirmed(&self, is_confirmed: bool) {
         self.resources.is_leader_confirmed.send_replace(is_confirmed);
     }

@@ -130,7 +130,7 @@ impl<S: Scenario> World<S> {
                 Action::CancelDataJob(id) => self.hosts[host.0].cancel_data_job(id),
                 Action::AnnounceShutdown => self.announce(host, Departure::Shutdown),
                 Action::HoldLease { until } => self.hold_lease(host, until),
-                Action::SetFloating { .. } => {}
+                Action::SetFloating { .. } | Action::SkipRetention(_) => {}
                 Action::Resync => self.end_session(host, None),
                 Action::ArmTimer { at } => self.arm_agent_timer(host, at),
                 action => self.begin_operation(host, action),

@@ -163,6 +163,8 @@ pub enum Action {
     BeginDataJob(Arc<DataJobAssignment>),
     /// Make a data job end soon. If the job has not begun to receive its snapshot, the snapshot is refused.
     CancelDataJob(DataJobId),
+    /// Keep a running backup from removing older ones, because its rules of retention have changed since it began.
+    SkipRetention(DataJobId),
     /// Send the leader the state of all data jobs that it has assigned.
     ReportDataJobs(DataJobReports),
     /// Ask the leader to renew this host's lease. Issued only while a session is up. Result: `LeaseRenewed`, or none.
@@ -426,6 +428,7 @@ impl Action {
                 write!(out, "begin data job {}: {:?}", assignment.job.id, assignment.job.work)
             }
             Self::CancelDataJob(id) => write!(out, "cancel data job {id}"),
+            Self::SkipRetention(id) => write!(out, "skip the retention of data job {id}"),
             Self::ReportDataJobs(reports) => write!(out, "report data jobs: {reports:?}"),
             Self::ReportMoves(reports) => write!(out, "report moves: {reports:?}"),
             Self::StartContainer { task, .. } => write!(out, "start {task}"),

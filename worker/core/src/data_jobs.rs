@@ -37,8 +37,25 @@ struct Job {
     /// `None` once the leader has withdrawn the job.
     assignment: Option<Arc<DataJobAssignment>>,
     state: State,
+    /// The rules of retention that the running job is going to apply.
+    retention: Vec<String>,
     retry: Retry,
     report: DataJobReport,
+}
+
+impl Job {
+    /// Any change counts. The old rules may remove what the new ones keep, and the new ones may be a mistake that the
+    /// user can still correct before the next backup.
+    fn has_outdated_retention(&self, assignment: &DataJobAssignment) -> bool {
+        !self.retention.is_empty() && self.retention != retention_of(assignment)
+    }
+}
+
+fn retention_of(assignment: &DataJobAssignment) -> &[String] {
+    match &assignment.repository {
+        Some(repository) => &repository.keep,
+        None => &[],
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -107,7 +124,12 @@ impl DataJobs {
                 }
                 Some(assignment) if job.state == State::Waiting && job.retry.wait(now).is_none() => {
                     job.state = State::Running;
+                    job.retention = retention_of(assignment).to_vec();
                     actions.push(Action::BeginDataJob(Arc::clone(assignment)));
+                }
+                Some(assignment) if job.state == State::Running && job.has_outdated_retention(assignment) => {
+                    job.retention.clear();
+                    actions.push(Action::SkipRetention(*id));
                 }
                 None | Some(_) => {}
             }

@@ -480,6 +480,9 @@ impl BackupRun<'_> {
         let Self { job, restic, .. } = self;
         // A node that is cut off may still reach the storage, while another node restores one of these backups.
         job.wait_for_leader()?;
+        if job.skips_retention() {
+            return Ok(());
+        }
         let mut forget = restic.command(&[
             "forget",
             "--prune",

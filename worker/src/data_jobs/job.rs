@@ -2,6 +2,7 @@
 //!
 //! A job runs on a thread that may block. Its trees are the volumes and directories that it copies.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::{fmt, io};
 
@@ -81,6 +82,7 @@ pub(super) struct Job {
     /// On a standby's node: how the sender's connection ended, or `None` until it has. The mutex is locked during the
     /// transfer.
     pub(super) received: Mutex<Option<String>>,
+    skips_retention: AtomicBool,
 }
 
 impl Job {
@@ -91,12 +93,26 @@ impl Job {
             cancel: CancellationToken::new(),
             progress: Progress::default(),
             received: Mutex::default(),
+            skips_retention: AtomicBool::new(false),
         }
     }
 
     pub(super) fn stop(&self) {
         self.cancel.cancel();
         self.progress.cancel();
+    }
+
+    pub(super) fn skip_retention(&self) {
+        let subject = &self.assignment.subject;
+        tracing::info!(
+            subject,
+            "the retention has changed, so the running job removes no backups"
+        );
+        self.skips_retention.store(true, Ordering::SeqCst);
+    }
+
+    pub(super) fn skips_retention(&self) -> bool {
+        self.skips_retention.load(Ordering::SeqCst)
     }
 
     pub(super) fn volumes(&self) -> &Volumes {

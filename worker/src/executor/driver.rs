@@ -471,6 +471,7 @@ impl Driver {
                     .spawn(boxed(self.data_jobs.begin(job, self.inputs.clone())));
             }
             Action::CancelDataJob(id) => self.data_jobs.cancel(id),
+            Action::SkipRetention(id) => self.data_jobs.skip_retention(id),
             Action::ReportDataJobs(reports) => self.outgoing.data_jobs(reports),
             Action::ReportVerification(verification) => self.outgoing.verified(verification),
             Action::RenewLease { number } => self.outgoing.renew(number),

@@ -191,6 +191,9 @@ pub(crate) trait DataJobs: Debug + Send + Sync {
     /// Makes a job end soon. Its future still yields a result.
     fn cancel(&self, id: DataJobId);
 
+    /// Keeps a running backup from removing older ones, unless it has begun to.
+    fn skip_retention(&self, id: DataJobId);
+
     /// Sets whether a quorum has confirmed this node's leader. Until it has, uploads of volumes and retention wait.
     fn set_leader_confirmed(&self, is_confirmed: bool);
 }

@@ -33,5 +33,9 @@ impl DataJobs for NoMoves {
         panic!("unexpected data job {id}")
     }
 
+    fn skip_retention(&self, id: DataJobId) {
+        panic!("unexpected data job {id}")
+    }
+
     fn set_leader_confirmed(&self, _: bool) {}
 }

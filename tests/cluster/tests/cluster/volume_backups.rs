@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -257,11 +258,10 @@ fn count_backups(swarm: &Swarm) -> usize {
     fs::read_dir(snapshots).unwrap().count()
 }
 
-#[test]
-fn a_node_that_is_cut_off_uploads_no_snapshot() {
-    let swarm = Swarm::new(Client::Docker, 1, 1);
+/// Starts `app`, and waits until its second backup is paused. It continues when the returned file is deleted.
+fn start_with_paused_backup(swarm: &Swarm) -> PathBuf {
     start_with_one_backup(
-        &swarm,
+        swarm,
         "while [ -e /data/pause ]; do touch /data/paused; sleep 0.2; done",
     );
     let data = swarm.hosts[1].data_root().join("volumes/data/_data");
@@ -269,8 +269,30 @@ fn a_node_that_is_cut_off_uploads_no_snapshot() {
     wait_until_eq("a backup is paused", TIMEOUT * 2, &true, || {
         data.join("paused").exists()
     });
-    continue_without_leader(&swarm, || fs::remove_file(data.join("pause")).unwrap());
+    data.join("pause")
+}
+
+#[test]
+fn a_node_that_is_cut_off_uploads_no_snapshot() {
+    let swarm = Swarm::new(Client::Docker, 1, 1);
+    let pause = start_with_paused_backup(&swarm);
+    continue_without_leader(&swarm, || fs::remove_file(pause).unwrap());
     assert_eq!(count_backups(&swarm), 1);
+}
+
+#[test]
+fn a_backup_during_which_the_retention_changes_removes_no_other() {
+    let swarm = Swarm::new(Client::Docker, 1, 1);
+    let manager = &swarm.hosts[0];
+    let pause = start_with_paused_backup(&swarm);
+    let first = manager.shoal_line("backup ls -q app").ok().to_owned();
+    swarm.cli_ok("service update -d --label-add shoal.backup.keep=30d app");
+    fs::remove_file(pause).unwrap();
+    manager.wait_backup_status("app.1", |slot| {
+        let message = slot["Last"]["backup"]["Message"].as_str().unwrap();
+        message.starts_with("created backup") && !message.contains(&first[..8])
+    });
+    assert_has(manager.shoal_line("backup ls -q app").ok(), &first);
 }
 
 #[test]
