@@ -63,6 +63,7 @@ fn slots_on() {
 #[test]
 fn rebalance() {
     run_script("rebalance.txt");
+    run_script("rebalance_jobs.txt");
 }
 
 #[test]

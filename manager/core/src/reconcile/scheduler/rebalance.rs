@@ -6,7 +6,7 @@
 //!
 //! A *branch* is a set of nodes with the same values for the labels in the service's spread preferences. A move must
 //! even out one of these counts without worsening an earlier one: the service's tasks per branch, its tasks per node,
-//! and all tasks per node. A moving task counts on its destination. Every move therefore makes progress, and none is
+//! and all tasks per node other than those of jobs. A moving task counts on its destination. Every move therefore makes progress, and none is
 //! undone.
 
 use std::cmp::{Ordering, Reverse};
@@ -30,7 +30,7 @@ use crate::predicates::{
 use crate::reconcile::leader_cache::LeaderCache;
 use crate::reconcile::unreachable::is_presumed_running;
 use crate::store::mounts::writes_local_data;
-use crate::store::{Slot, Tables};
+use crate::store::{Slot, Tables, is_active};
 use crate::volumes::groups::earlier_home;
 use crate::volumes::records;
 
@@ -76,6 +76,7 @@ pub fn rebalance(tables: &Tables, cache: &LeaderCache, now: Timestamp) -> Plan {
         .loaded_nodes()
         .map(|(_, node, load)| Candidate::new(tables, node, load))
         .collect();
+    leave_out_jobs(tables, &mut nodes);
     let mut moves_left = REBALANCED_AT_ONCE;
     let mut stable = Vec::new();
     for service in services {
@@ -301,6 +302,22 @@ impl SpreadScore {
             }
         }
         false
+    }
+}
+
+/// A job's tasks end by themselves. If they counted, each run would move a task away and the next would move it back.
+fn leave_out_jobs(tables: &Tables, nodes: &mut [Candidate<'_>]) {
+    let mut counts: BTreeMap<Option<NodeId>, u64> = BTreeMap::new();
+    for job in tables.services().filter(|service| service.spec.mode.is_job()) {
+        for task in tables.service_tasks(job.id).filter(|task| is_active(task)) {
+            *counts.entry(task.node).or_default() += 1;
+        }
+    }
+    for node in nodes {
+        if let Some(count) = counts.get(&Some(node.node.id)) {
+            let load = node.load.to_mut();
+            load.active = load.active.saturating_sub(*count);
+        }
     }
 }
 
