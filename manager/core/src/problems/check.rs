@@ -3,7 +3,7 @@
 //! A *subject* is something that can have problems, such as a node or a service. A `Check` evaluates all rules for one
 //! subject, and collects a `Finding` for each rule whose condition holds now.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
@@ -134,6 +134,8 @@ pub(super) struct Observations {
     pub(super) voters: usize,
     /// Since when each voter has been unreachable.
     pub(super) unreachable: BTreeMap<NodeId, Timestamp>,
+    /// The nodes whose kernels do not answer their peers' probes.
+    pub(super) silent_hosts: BTreeSet<NodeId>,
     /// The services that would lack tasks after the loss of a node, with that node's name. `None` until it is analyzed.
     pub(super) fragile: Option<BTreeMap<ServiceId, String>>,
     /// Since when the swarm has stored problems, which needs format version 14. Releases that failed earlier are not

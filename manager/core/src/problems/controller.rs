@@ -281,6 +281,12 @@ impl Controller {
         }
     }
 
+    pub(crate) fn on_silent_hosts(&mut self, nodes: BTreeSet<NodeId>) {
+        let changed = &nodes ^ &self.observed.silent_hosts;
+        self.dirty.extend(changed.into_iter().map(Subject::Node));
+        self.observed.silent_hosts = nodes;
+    }
+
     pub(crate) fn on_floating(&mut self, status: FloatingStatus) {
         if status != self.observed.floating {
             if are_faulty_addresses_removed(&self.observed.floating, &status) {

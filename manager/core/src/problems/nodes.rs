@@ -131,7 +131,8 @@ pub(super) fn lock_advice(tables: &Tables, node: &Node) -> Option<(&'static str,
 }
 
 /// Returns the cause of a node's silence, and the advice that brings the node back.
-fn explain_silence(tables: &Tables, node: &Node) -> (String, String) {
+fn explain_silence(check: &Check<'_>, node: &Node) -> (String, String) {
+    let tables = check.tables;
     let name = display_name(node);
     let rejoin = |role: &str| {
         format!(
@@ -145,6 +146,10 @@ fn explain_silence(tables: &Tables, node: &Node) -> (String, String) {
     }
     let mut cause = format!("The leader receives no heartbeats from it ({}).", node.status.message);
     let mut fix = daemon_advice(tables, node);
+    if node.status.departure.is_none() && check.observed.silent_hosts.contains(&node.id) {
+        cause = format!("{cause} {SILENT_HOST}");
+        fix = format!("{} {fix}", host_advice(node));
+    }
     if let Some((lock, unlock)) = lock_advice(tables, node) {
         cause = format!("{cause} {lock}");
         fix = format!("{unlock} {fix}");
@@ -158,6 +163,19 @@ fn explain_silence(tables: &Tables, node: &Node) -> (String, String) {
     (
         cause,
         format!("{fix} {MOUNT_DATA_ROOT} If it has left the swarm, {}", rejoin(role)),
+    )
+}
+
+/// A host's kernel answers the probes even without its daemon, once that has run since the boot.
+const SILENT_HOST: &str = "Its host does not answer the other nodes either, so it is off or cut off from the network, \
+    or its daemon has not run since a reboot.";
+
+fn host_advice(node: &Node) -> String {
+    let address = &node.status.address;
+    format!(
+        "From the console of {}, check that it is on, that it has the address {address} and a route to the other nodes, \
+         and that no firewall blocks them.",
+        display_name(node)
     )
 }
 
@@ -234,7 +252,7 @@ fn add_loss(check: &mut Check<'_>, node: &Node, name: &str) {
     } else {
         "not connected"
     };
-    let (mut cause, mut fix) = explain_silence(tables, node);
+    let (mut cause, mut fix) = explain_silence(check, node);
     let homed_here: Vec<_> = tables
         .backup_records()
         .filter(|record| record.home == Some(node.id))

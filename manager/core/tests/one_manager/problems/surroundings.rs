@@ -200,6 +200,32 @@ fn set_availability(swarm: &mut Swarm, node: NodeId, availability: Availability)
 }
 
 #[test]
+fn a_host_that_answers_no_probe_is_checked_before_its_daemon() {
+    for (unreachable, first_step) in [
+        (
+            [worker()].into(),
+            "From the console of two, check that it is on, that it has the address 10.0.0.2",
+        ),
+        ([].into(), "If the host is up, run `systemctl restart shoald`"),
+    ] {
+        let mut swarm = Swarm::new();
+        swarm.is_worker_up = false;
+        swarm.host.input(Input::PathFaults {
+            node: node(),
+            session: SESSION,
+            faults: PathFaults {
+                unreachable,
+                ..PathFaults::default()
+            },
+        });
+        swarm.wait(100);
+        swarm.assert_outage("Node two is down");
+        let fix = &swarm.announced()[0].problem.fix;
+        assert!(fix.starts_with(first_step), "{fix}");
+    }
+}
+
+#[test]
 fn a_move_is_not_blamed_once_probes_have_passed_on_the_new_node() {
     let mut swarm = Swarm::new();
     set_availability(&mut swarm, node(), Availability::Pause);
