@@ -44,7 +44,7 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_pro
         .or_else(|| change_nearby(tables, service, &dependencies, since, since));
     let is_site_down = percent >= ROUTE_DOWN_PERCENT && (release.is_some() || !has_probe);
     let suspect = release
-        .or_else(|| change_before(tables, service, since))
+        .or_else(|| change_before(check, service, since))
         .or_else(|| mounted_files(tables, service, NOT_FOUND))
         .or_else(|| replaced_container(tables, service, since));
     if let Some((suspicion, remedy)) = suspect {

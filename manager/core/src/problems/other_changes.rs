@@ -1,10 +1,12 @@
 //! Finds a change other than a release shortly before a service began to fail: a restore of its data, or a scaling, a
 //! restart or a move of its tasks, or a job's run on its files. No rollback undoes these.
 
+use std::collections::BTreeSet;
+
 use shoal_proto::model::{Activity, Node, Service, Task, TaskState, Timestamp, short_container_id};
 use shoal_syntax::label::{COMPOSE_CONTAINER, STOPPED};
 
-use super::check::sentence;
+use super::check::{Check, sentence};
 use super::task_fixes::logs_command;
 use crate::constraint::first_unmet;
 use crate::explain::remedies::in_compose_file;
@@ -16,15 +18,33 @@ use crate::store::{Slot, Tables};
 use crate::volumes::records;
 
 /// Returns the cause and the fix for such a change shortly before `since`.
-pub(super) fn change_before(tables: &Tables, service: &Service, since: Timestamp) -> Option<(String, String)> {
-    change_besides_restart(tables, service, since).or_else(|| describe_restart(service, since))
+pub(super) fn change_before(check: &Check<'_>, service: &Service, since: Timestamp) -> Option<(String, String)> {
+    change_besides_restart(check, service, since).or_else(|| describe_restart(service, since))
 }
 
-pub(super) fn change_besides_restart(tables: &Tables, service: &Service, since: Timestamp) -> Option<(String, String)> {
-    let mut live = tables.service_tasks(service.id).filter(|task| is_live(task));
+pub(super) fn change_besides_restart(
+    check: &Check<'_>,
+    service: &Service,
+    since: Timestamp,
+) -> Option<(String, String)> {
+    let tables = check.tables;
+    let mut tasks = tasks_in_doubt(check, service).into_iter();
     describe_restore(tables, service, since)
         .or_else(|| describe_scaling(service, since))
-        .or_else(|| live.find_map(|task| describe_move(tables, service, task, since)))
+        .or_else(|| tasks.find_map(|task| describe_move(tables, service, task, since)))
+}
+
+/// Returns the tasks that have failed a probe, or else all live ones. One task's move does not explain another's failure.
+fn tasks_in_doubt<'a>(check: &Check<'a>, service: &Service) -> Vec<&'a Task> {
+    let findings = check.observed.reports.values().flat_map(|report| &report.route_probes);
+    let failing: BTreeSet<&str> = findings.map(|finding| finding.task.as_str()).collect();
+    let has_failed_probe = |task: &&Task| failing.contains(task_name(task).as_str());
+    let mut tasks: Vec<&Task> = check.tables.service_tasks(service.id).map(AsRef::as_ref).collect();
+    tasks.retain(|task| is_live(task));
+    if tasks.iter().any(has_failed_probe) {
+        tasks.retain(has_failed_probe);
+    }
+    tasks
 }
 
 pub(super) fn is_shortly_before(change: Timestamp, since: Timestamp) -> bool {

@@ -117,7 +117,7 @@ pub(super) fn likely_cause(
         } else if fault == Some(ProbeFault::Slow) {
             if may_blame_change && !has_rollback {
                 let change = change_nearby(tables, service, dependencies, since, onset)
-                    .or_else(|| other_change_nearby(tables, service, dependencies, onset));
+                    .or_else(|| other_change_nearby(check, service, dependencies, onset));
                 leads.extend(change);
             }
             leads.push(for_slowness(tables, service, url, dependencies, activity));
@@ -147,7 +147,7 @@ pub(super) fn likely_cause(
         }
         // A release often moves its tasks too.
         if leads.is_empty() {
-            leads.extend(lesser_suspect(tables, service, dependencies, fault, onset, &evidence));
+            leads.extend(lesser_suspect(check, service, dependencies, fault, onset, &evidence));
         }
         if evidence.leads.is_empty() {
             add_guesses(&mut leads, tables, service, url, dependencies, fault);
@@ -216,13 +216,14 @@ impl Evidence {
 
 /// Returns a recent change that is blamed only if no release is.
 fn lesser_suspect(
-    tables: &Tables,
+    check: &Check<'_>,
     service: &Service,
     dependencies: &Dependencies<'_>,
     fault: Option<ProbeFault>,
     onset: Timestamp,
     evidence: &Evidence,
 ) -> Option<(String, String)> {
+    let tables = check.tables;
     if matches!(
         evidence.error,
         Some(LoggedError::MissingFile | LoggedError::FilePermission)
@@ -237,9 +238,9 @@ fn lesser_suspect(
     }
     if evidence.rules_out_restart {
         let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
-        return services.find_map(|service| change_besides_restart(tables, service, onset));
+        return services.find_map(|service| change_besides_restart(check, service, onset));
     }
-    let mut change = change_or_restart(tables, service, dependencies, onset);
+    let mut change = change_or_restart(check, service, dependencies, onset);
     // A known fault of the server has probably made the job fail too.
     if change.is_none() && evidence.leads.is_empty() {
         change = failed_job(tables, service, dependencies, onset);
@@ -509,26 +510,26 @@ pub(super) fn change_nearby(
 
 /// Names a recent restore, scaling, restart or move of the site or of one of its servers, or else a competing client.
 fn other_change_nearby(
-    tables: &Tables,
+    check: &Check<'_>,
     service: &Service,
     dependencies: &Dependencies<'_>,
     onset: Timestamp,
 ) -> Option<(String, String)> {
     let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
     services
-        .find_map(|service| change_before(tables, service, onset))
-        .or_else(|| competing_client(tables, service, dependencies, onset))
+        .find_map(|service| change_before(check, service, onset))
+        .or_else(|| competing_client(check.tables, service, dependencies, onset))
 }
 
 /// Like [`other_change_nearby`], but also advises restarting a site whose server has a new task.
 fn change_or_restart(
-    tables: &Tables,
+    check: &Check<'_>,
     service: &Service,
     dependencies: &Dependencies<'_>,
     onset: Timestamp,
 ) -> Option<(String, String)> {
-    let change = other_change_nearby(tables, service, dependencies, onset);
-    let restart = restarted_server(tables, service, dependencies, onset);
+    let change = other_change_nearby(check, service, dependencies, onset);
+    let restart = restarted_server(check.tables, service, dependencies, onset);
     match (change, restart) {
         // The change explains the restart, which is then no cause of its own.
         (Some((cause, fix)), Some((_, restart_site))) => Some((cause, format!("{fix} {restart_site}"))),

@@ -195,7 +195,7 @@ fn relate_to_other_change(check: &mut Check<'_>, service: &Service) {
         .chain(open.map(|record| record.problem.since))
         .min()
         .unwrap_or(check.now);
-    if let Some((cause, fix)) = change_before(tables, service, since)
+    if let Some((cause, fix)) = change_before(check, service, since)
         && let Some(finding) = check.availability()
     {
         finding.add_texts(&cause, &fix);

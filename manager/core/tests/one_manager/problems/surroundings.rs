@@ -6,8 +6,8 @@ use shoal_manager_core::Input;
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
     ActorKind, Availability, ConnectFault, ControlRequest, DiskFault, EndpointMode, FailingRoute, HealthReport,
-    IpamConfig, Mount, MountKind, NetworkAttachmentSpec, NetworkSpec, NodeId, PathFaults, ReleasePolicy,
-    RestartCondition, Rollback, Rule, ServiceMode, ServiceSpec, UpdateOrder,
+    IpamConfig, Mount, MountKind, NetworkAttachmentSpec, NetworkSpec, NodeId, PathFaults, ProbeFault, ProbeFinding,
+    ReleasePolicy, RestartCondition, Rollback, Rule, ServiceMode, ServiceSpec, UpdateOrder,
 };
 
 use super::advice::probed;
@@ -235,6 +235,30 @@ fn a_move_is_not_blamed_once_probes_have_passed_on_the_new_node() {
     swarm.wait(150);
     swarm.fail_routes(&[SITE]);
     expect(&mut swarm, "5xx status", "shoal service logs --tail 20 web");
+}
+
+#[test]
+fn a_move_is_blamed_only_if_the_moved_task_fails_the_probe() {
+    for is_moved_task_failing in [true, false] {
+        let mut swarm = Swarm::new();
+        swarm.create(probed(service("web", 2)));
+        swarm.wait(600);
+        let moved = swarm.host.plane.tables().node_tasks(worker()).next().unwrap().slot;
+        set_availability(&mut swarm, worker(), Availability::Drain);
+        let failing = if is_moved_task_failing { moved } else { 3 - moved };
+        swarm.report(HealthReport {
+            route_probes: vec![ProbeFinding {
+                url: SITE.to_owned(),
+                task: format!("web.{failing}"),
+                fault: ProbeFault::Status(500),
+                is_late: false,
+            }],
+            ..HealthReport::default()
+        });
+        swarm.wait(120);
+        let cause = &swarm.announced()[0].problem.cause;
+        assert_eq!(cause.contains("moved from"), is_moved_task_failing, "{cause}");
+    }
 }
 
 #[test]
