@@ -3,7 +3,7 @@
 //! A recent change is only a suspect. Its advice is added to the advice for the symptom, and never replaces it.
 
 use shoal_proto::model::{
-    Condition, LoggedError, ProbeFault, Problem, Rule, Service, Severity, TaskState, Timestamp, Workload,
+    Condition, LoggedError, ProbeFault, Problem, Rule, Service, ServiceId, Severity, TaskState, Timestamp, Workload,
 };
 use shoal_syntax::label::ROUTE_TIMEOUT;
 
@@ -173,6 +173,8 @@ struct Evidence {
     rules_out_restart: bool,
     /// The known error in the logs.
     error: Option<LoggedError>,
+    /// The server at which that error arises.
+    faulty_server: Option<ServiceId>,
 }
 
 impl Evidence {
@@ -190,6 +192,7 @@ impl Evidence {
         let has_mount_fault = !leads.is_empty();
         let logged = logged_cause(check, service, &servers, onset);
         let error = logged.as_ref().map(|logged| logged.error);
+        let faulty_server = logged.as_ref().and_then(|logged| logged.faulty_server);
         match activity {
             // Long polls look like a server that hangs.
             Activity::Waiting(..) if error == Some(LoggedError::WebServerLimit) => {}
@@ -210,6 +213,7 @@ impl Evidence {
             leads,
             rules_out_restart: has_mount_fault || error.is_some_and(rules_out_restart),
             error,
+            faulty_server,
         }
     }
 }
@@ -235,6 +239,14 @@ fn lesser_suspect(
         && let Some(job) = job_with_lock(tables, service)
     {
         return Some(job);
+    }
+    // No move or scaling of the site gives one of its servers an error of its own.
+    if let Some(server) = evidence.faulty_server {
+        let change = change_besides_restart(check, tables.service(server)?, onset);
+        if change.is_some() || evidence.rules_out_restart {
+            return change;
+        }
+        return restarted_server(tables, service, dependencies, onset);
     }
     if evidence.rules_out_restart {
         let mut services = std::iter::once(service).chain(dependencies.servers_of(service));

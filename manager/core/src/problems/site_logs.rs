@@ -1,6 +1,6 @@
 //! Gives the cause and the fix for a failing site whose tasks, or whose servers' tasks, keep logging a known error.
 
-use shoal_proto::model::{LoggedError, Service, Timestamp};
+use shoal_proto::model::{LoggedError, Service, ServiceId, Timestamp};
 
 use super::check::{Check, sentence};
 use super::task_fixes::{logs_command, restart_command};
@@ -27,6 +27,8 @@ struct Logged<'a> {
 /// An error that explains a site's failure.
 pub(super) struct LoggedCause {
     pub(super) error: LoggedError,
+    /// The server at which the error arises. `None` if it is the site's own, or concerns the site's requests.
+    pub(super) faulty_server: Option<ServiceId>,
     pub(super) cause: String,
     pub(super) fix: String,
 }
@@ -102,7 +104,13 @@ pub(super) fn logged_cause(
     if !fix.contains(&restart) {
         fix += &format!(" If the site still fails after the repair, restart it with {restart}.");
     }
-    Some(LoggedCause { error, cause, fix })
+    let arises_at_server = link.service.id != site.id && !is_about_client(error);
+    Some(LoggedCause {
+        error,
+        faulty_server: arises_at_server.then_some(link.service.id),
+        cause,
+        fix,
+    })
 }
 
 /// Returns the names of the client and the server in the site's stack that have the most connections between them.

@@ -91,6 +91,30 @@ pub(super) fn failing_swarm(
 }
 
 #[test]
+fn the_scaling_of_a_site_explains_only_the_errors_that_its_requests_cause() {
+    let scale_up = |swarm: &mut Swarm| {
+        let mut spec = swarm
+            .host
+            .plane
+            .tables()
+            .service_named("shop_web")
+            .unwrap()
+            .spec
+            .clone();
+        spec.mode = ServiceMode::Replicated { replicas: 2 };
+        swarm.release(spec, false);
+        swarm.wait(10);
+    };
+    for (error, is_blamed) in [
+        (LoggedError::ConnectionLimit, true),
+        (LoggedError::FilePermission, false),
+    ] {
+        let problem = fail_after(scale_up, &[("shop_db", error)], None);
+        assert_eq!(problem.cause.contains("was scaled"), is_blamed, "{problem:?}");
+    }
+}
+
+#[test]
 fn the_fix_concerns_the_service_at_which_the_error_arises() {
     use LoggedError::{ClosedConnection, ConnectionLimit, Login, SharedMemory, Unknown};
     let enlarge = "shoal service update --shm-size 1g shop_db";
