@@ -1,9 +1,10 @@
 //! Finds and describes the results of a route's probes. `routes` combines them with the visitors' errors.
 
-use shoal_proto::model::{NodeId, NodeState, ProbeFault, Route, Rule, Service, TaskState};
+use shoal_proto::model::{NodeId, NodeState, PeerWait, ProbeFault, Route, Rule, Service, TaskActivity, TaskState};
 use shoal_syntax::label::{ROUTE, ROUTE_PROBE};
 
 use super::check::Check;
+use super::waits::{Link, reported_tasks};
 use crate::explain::remedies::in_compose_file;
 use crate::names::{node_name, task_name};
 use crate::predicates::is_live;
@@ -50,7 +51,9 @@ pub(super) fn failing(check: &mut Check<'_>, service: &Service, url: &str) -> Op
         let mut node_advice = String::new();
         if let Some(suspect) = node_among_several(tables, service, &finding.task) {
             cause += &format!(" That task runs on {}.", node_name(tables, suspect));
-            node_advice = advice_for_node(tables, service, suspect);
+            if !is_shared_with_others(check, service, suspect) {
+                node_advice = advice_for_node(tables, service, suspect);
+            }
         }
         return Some(FailingProbe {
             fault: finding.fault,
@@ -132,6 +135,23 @@ fn node_among_several(tables: &Tables, service: &Service, name: &str) -> Option<
     };
     let node = running().find(|task| task_name(task) == name)?.node?;
     running().any(|task| task.node != Some(node)).then_some(node)
+}
+
+/// Returns whether a task on another node logs the same error as one on this node, or cannot connect to the same server.
+fn is_shared_with_others(check: &Check<'_>, service: &Service, node: NodeId) -> bool {
+    let links = reported_tasks(check.tables, check.observed, service);
+    let (here, elsewhere): (Vec<Link<'_>>, Vec<Link<'_>>) =
+        links.into_iter().partition(|link| link.task.node == Some(node));
+    let has_same_fault = |one: &TaskActivity, other: &TaskActivity| {
+        let has_same_error = one.logged_error.is_some() && one.logged_error == other.logged_error;
+        let cannot_connect = matches!(one.wait, Some(PeerWait::Connection(_)));
+        has_same_error || (cannot_connect && one.wait == other.wait)
+    };
+    here.iter().any(|one| {
+        elsewhere
+            .iter()
+            .any(|other| has_same_fault(one.activity, other.activity))
+    })
 }
 
 /// A service with local data gets no command, because its task would start elsewhere without that data.

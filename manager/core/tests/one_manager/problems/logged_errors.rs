@@ -9,7 +9,8 @@ use super::advice::probed;
 use super::incidents::with_volume;
 use super::surroundings::attached;
 use super::waits::{observed, send, task};
-use super::{SITE, Swarm, in_stack, on_manager, service};
+use super::{SITE, Swarm, in_stack, on_manager, service, worker};
+use crate::host::node;
 
 pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
     let code = if image == "logs-and-is-killed" { 137 } else { 1 };
@@ -111,6 +112,46 @@ fn the_scaling_of_a_site_explains_only_the_errors_that_its_requests_cause() {
     ] {
         let problem = fail_after(scale_up, &[("shop_db", error)], None);
         assert_eq!(problem.cause.contains("was scaled"), is_blamed, "{problem:?}");
+    }
+}
+
+#[test]
+fn no_node_is_suspected_if_the_tasks_on_others_log_the_same_error() {
+    let error = Some(LoggedError::Login);
+    for (error_on_worker, is_suspected) in [(None, true), (error, false)] {
+        let mut swarm = Swarm::new();
+        swarm.create(probed(service("web", 2)));
+        swarm.wait(600);
+        let report = |swarm: &Swarm, node, logged_error| {
+            let task = swarm.host.plane.tables().node_tasks(node).next().unwrap();
+            let activity = TaskActivity {
+                logged_since: None,
+                mount_fault: None,
+                main_client: None,
+                task: task.id,
+                load: TaskLoad::Idle,
+                wait: None,
+                logged_error,
+            };
+            let report = HealthReport {
+                task_activity: vec![activity],
+                ..HealthReport::default()
+            };
+            (task.slot, report)
+        };
+        let (slot, mut of_manager) = report(&swarm, node(), error);
+        of_manager.route_probes.push(ProbeFinding {
+            url: SITE.to_owned(),
+            task: format!("web.{slot}"),
+            fault: ProbeFault::Status(500),
+            is_late: false,
+        });
+        send(&mut swarm, of_manager);
+        let (_, of_worker) = report(&swarm, worker(), error_on_worker);
+        swarm.report(of_worker);
+        swarm.wait(120);
+        let fix = &swarm.announced()[0].problem.fix;
+        assert_eq!(fix.contains("--constraint-add"), is_suspected, "{fix}");
     }
 }
 
