@@ -55,7 +55,7 @@ pub(crate) const MAINTENANCE_RECOVERY: Duration = Duration::from_secs(90);
 
 /// The share of failed requests, in percent, from which a route counts as down.
 pub(crate) const ROUTE_DOWN_PERCENT: u8 = 50;
-/// The same for a route that already has a warning. A steady rate near the lower limit then gives no second message.
+/// The same for a route that already has a warning, as a mean of its proxies. A steady rate near the lower limit then gives no second message.
 pub(crate) const ROUTE_ESCALATION_PERCENT: u8 = 75;
 
 /// A task that has run this long is taken for a server, which should not exit with 0 either.

@@ -120,6 +120,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     let since = failing_since(check, url, fault);
     let release_until = excuses::for_released_site(check, service);
     let is_slow = fault == Some(ProbeFault::Slow);
+    let may_escalate = !has_warning(tables, url) || mean_error_percent(check, url) >= ROUTE_ESCALATION_PERCENT.into();
     let finding = if is_slow {
         check.add(Rule::RouteSlow, &format!("Requests to {url} are slow"), &cause, &fix)
     } else {
@@ -152,10 +153,10 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         finding.add_texts("A node's maintenance may explain that.", "");
         // The next evaluation after the maintenance lets it fire, with its real severity.
         finding.expected_until = until + PROBLEM_SLOW_PERIOD * 2;
-    } else if is_known_down || has_failing_probe || most_fail {
+    } else if is_known_down || has_failing_probe || (most_fail && may_escalate) {
         finding.delay = ROUTE_DOWN_DELAY;
         finding.problem.severity = Severity::Critical;
-    } else if error_rate.is_some_and(|rate| rate.percent >= critical_percent(tables, url)) {
+    } else if may_escalate && error_rate.is_some_and(|rate| rate.percent >= ROUTE_DOWN_PERCENT) {
         finding.problem.severity = Severity::Critical;
     }
 }
@@ -184,13 +185,24 @@ fn cause_at_proxy(
     handshake
 }
 
-fn critical_percent(tables: &Tables, url: &str) -> u8 {
+fn has_warning(tables: &Tables, url: &str) -> bool {
     let record = tables.newest_problem_record(&format!("{}:{url}", Rule::RouteErrors));
-    if record.is_some_and(|record| record.end.is_none() && record.problem.severity == Severity::Warning) {
-        ROUTE_ESCALATION_PERCENT
-    } else {
-        ROUTE_DOWN_PERCENT
-    }
+    record.is_some_and(|record| record.end.is_none() && record.problem.severity == Severity::Warning)
+}
+
+/// Returns the mean of the proxies at which the route has errors. If only some pages fail, one proxy's rate varies with
+/// the pages that it happens to get.
+fn mean_error_percent(check: &Check<'_>, url: &str) -> usize {
+    let routes = check
+        .observed
+        .reports
+        .values()
+        .flat_map(|report| &report.failing_routes);
+    let percentages: Vec<usize> = routes
+        .filter(|route| route.url == url)
+        .map(|route| route.error_percent.into())
+        .collect();
+    percentages.iter().sum::<usize>() / percentages.len().max(1)
 }
 
 /// Finds the visitors who do not reach a service that works.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use shoal_manager_core::Input;
 use shoal_proto::model::{
     ActorKind, ControlRequest, FailingRoute, FillingDisk, HealthReport, Mount, MountKind, NodePressure,
-    RestartCondition, Rule, ServiceSpec, TaskReport, TaskState, TaskStatus,
+    RestartCondition, Rule, ServiceSpec, Severity, TaskReport, TaskState, TaskStatus,
 };
 
 use super::super::host::{SESSION, node};
@@ -28,6 +28,20 @@ fn report_rate(swarm: &mut Swarm) {
         }],
         ..HealthReport::default()
     });
+}
+
+#[test]
+fn a_warning_becomes_critical_only_if_the_errors_grow_at_most_proxies() {
+    let mut swarm = shop();
+    let severity = |swarm: &Swarm| swarm.announced()[0].problem.severity;
+    report_rate(&mut swarm);
+    swarm.wait(330);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(120);
+    assert_eq!(severity(&swarm), Severity::Warning);
+    swarm.report(HealthReport::default());
+    swarm.wait(120);
+    assert_eq!(severity(&swarm), Severity::Critical);
 }
 
 #[test]
