@@ -1,6 +1,8 @@
 //! Gives the cause and the fix for a site that waits for a server. The fix concerns the end of the chain that `waits`
 //! has found.
 
+use std::net::IpAddr;
+
 use shoal_proto::model::{PeerWait, Service, TaskLoad, short_container_id};
 
 use super::check::Check;
@@ -170,11 +172,28 @@ fn describe_wait(
             "That server has accepted the connection, but is slow or hangs. Repair it, or tell its operator."
                 .to_owned(),
         ),
+        Peer::Outside if let Some(name) = pinned_name(link.service, address.ip()) => (
+            format!("{symptom} {address}, the address that its extra_hosts give to {name}"),
+            format!(
+                "If that server has moved, correct or remove the entry in the extra_hosts of {}, and deploy it. {}",
+                link.service.spec.name,
+                for_unreachable_address(&host)
+            ),
+        ),
         Peer::Outside => (
             format!("{symptom} {address}. That server is down, or a firewall or a route keeps the packets from it"),
             for_unreachable_address(&host),
         ),
     }
+}
+
+/// Returns the host name that the service's `/etc/hosts` resolves to this address, whatever DNS says.
+fn pinned_name(service: &Service, address: IpAddr) -> Option<&str> {
+    service.spec.task.container.hosts.iter().find_map(|line| {
+        let mut words = line.split_whitespace();
+        let is_match = words.next()?.parse() == Ok(address);
+        if is_match { words.next() } else { None }
+    })
 }
 
 fn for_slow_server(server: &Service, port: u16) -> String {

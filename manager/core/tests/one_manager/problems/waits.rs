@@ -153,6 +153,22 @@ fn a_paused_server_is_the_only_cause() {
 }
 
 #[test]
+fn an_unreachable_address_from_extra_hosts_is_named() {
+    let mut swarm = chain_with(|spec| spec.task.container.hosts.push("203.0.113.5 maps.example".to_owned()));
+    let wait = PeerWait::Connection(SocketAddr::from(([203, 0, 113, 5], 443)));
+    let problem = fail_with(
+        &mut swarm,
+        ProbeFault::Timeout,
+        &[("shop_web", TaskLoad::Idle, Some(wait))],
+    );
+    assert!(
+        problem.cause.contains("extra_hosts give to maps.example"),
+        "{problem:?}"
+    );
+    assert!(problem.fix.starts_with("If that server has moved"), "{problem:?}");
+}
+
+#[test]
 fn each_wait_has_its_own_advice() {
     let outside = SocketAddr::from(([203, 0, 113, 5], 443));
     let unused = SocketAddr::from(([10, 9, 0, 200], 5432));
