@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -110,11 +110,18 @@ fn fault_of(mount: &MountPoint, root: &Path) -> Option<MountFaultKind> {
     {
         return Some(fault);
     }
+    if is_deleted_socket(&mounted) {
+        return Some(MountFaultKind::DeletedSocket);
+    }
     let is_special = SPECIAL_SOURCES.iter().any(|path| mount.source.starts_with(path));
     if mount.kind != "bind" || is_special {
         return None;
     }
     compare_with_host(&mounted, &mount.source)
+}
+
+fn is_deleted_socket(mounted: &Path) -> bool {
+    fs::metadata(mounted).is_ok_and(|file| file.file_type().is_socket() && file.nlink() == 0)
 }
 
 fn obstacle_to_writes(space: &StatVfs) -> Option<MountFaultKind> {
@@ -154,7 +161,25 @@ fn compare_with_host(mounted: &Path, source: &Path) -> Option<MountFaultKind> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::AsRawFd;
+    use std::os::unix::net::UnixListener;
+
+    use rustix::fs::{Mode, OFlags};
+
     use super::*;
+
+    #[test]
+    fn a_socket_is_faulty_once_it_is_deleted() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("socket");
+        let _listener = UnixListener::bind(&path).unwrap();
+        // Like a mount, the descriptor keeps the file after its deletion.
+        let file = rustix::fs::open(&path, OFlags::PATH, Mode::empty()).unwrap();
+        let mounted = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        assert!(!is_deleted_socket(&mounted));
+        fs::remove_file(&path).unwrap();
+        assert!(is_deleted_socket(&mounted));
+    }
 
     #[test]
     fn a_directory_is_compared_with_the_host_but_a_file_is_not() {

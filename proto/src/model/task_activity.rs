@@ -56,6 +56,8 @@ pub enum MountFaultKind {
     Unmounted,
     /// The host has nothing at the mount's source.
     Removed,
+    /// The mount is a Unix socket that its server has deleted, as it does when it restarts.
+    DeletedSocket,
     #[serde(other)]
     Unknown,
 }

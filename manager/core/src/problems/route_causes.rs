@@ -31,7 +31,7 @@ use super::server_changes::{
 };
 use super::sign_in::{sign_in_release, sign_in_suspicion};
 use super::site_logs::{logged_cause, rules_out_restart};
-use super::site_mounts::mount_cause;
+use super::site_mounts::{is_effect_of, mount_cause};
 use super::slots::Slots;
 use super::task_fixes::{for_slow_stop, restart_command};
 use super::wait_advice::{Activity, activity};
@@ -188,8 +188,12 @@ impl Evidence {
         onset: Option<Timestamp>,
     ) -> Self {
         let servers = servers_in_stack(check.tables, service);
-        let mut leads = Vec::from_iter(mount_cause(check, service, &servers));
-        let has_mount_fault = !leads.is_empty();
+        let mut leads = Vec::new();
+        let mut mount_fault = None;
+        if let Some(found) = mount_cause(check, service, &servers) {
+            mount_fault = Some(found.kind);
+            leads.push((found.cause, found.fix));
+        }
         let logged = logged_cause(check, service, &servers, onset);
         let error = logged.as_ref().map(|logged| logged.error);
         let faulty_server = logged.as_ref().and_then(|logged| logged.faulty_server);
@@ -202,8 +206,7 @@ impl Evidence {
             Activity::Busy if fault == Some(ProbeFault::Timeout) => leads.push(for_busy_site(service, url)),
             Activity::Stuck(..) | Activity::Busy | Activity::Unknown => {}
         }
-        let repeats_mount_fault =
-            has_mount_fault && matches!(error, Some(LoggedError::NoSpace | LoggedError::ReadOnlyFiles));
+        let repeats_mount_fault = mount_fault.is_some_and(|fault| is_effect_of(fault, error));
         if let Some(logged) = logged
             && !repeats_mount_fault
         {
@@ -211,7 +214,7 @@ impl Evidence {
         }
         Self {
             leads,
-            rules_out_restart: has_mount_fault || error.is_some_and(rules_out_restart),
+            rules_out_restart: mount_fault.is_some() || error.is_some_and(rules_out_restart),
             error,
             faulty_server,
         }
@@ -271,6 +274,7 @@ fn missing_files(check: &Check<'_>, service: &Service, status: u16, onset: Times
         Some(join(in_volume.iter().cloned().chain([on_host]).collect()))
     };
     mount_cause(check, service, &[])
+        .map(|found| (found.cause, found.fix))
         .or_else(|| logged_cause(check, service, &[], Some(onset)).map(|logged| (logged.cause, logged.fix)))
         .or_else(in_mounts)
         .or_else(|| replaced_container(check.tables, service, onset))

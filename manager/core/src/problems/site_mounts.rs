@@ -8,14 +8,27 @@ use super::waits::{Link, reported_tasks};
 use crate::names::{node_name, task_name};
 use crate::store::Tables;
 
+/// A faulty mount that explains a site's failure.
+pub(super) struct MountCause {
+    pub(super) kind: MountFaultKind,
+    pub(super) cause: String,
+    pub(super) fix: String,
+}
+
+/// Returns whether the error in a log only follows from the mount's fault.
+pub(super) fn is_effect_of(fault: MountFaultKind, error: Option<LoggedError>) -> bool {
+    let is_failed_write = matches!(error, Some(LoggedError::NoSpace | LoggedError::ReadOnlyFiles));
+    is_failed_write || (fault == MountFaultKind::DeletedSocket && error == Some(LoggedError::ConnectionRefused))
+}
+
 /// `servers` are services of the site's own stack, whose viewers may learn their state.
-pub(super) fn mount_cause(check: &Check<'_>, site: &Service, servers: &[&Service]) -> Option<(String, String)> {
+pub(super) fn mount_cause(check: &Check<'_>, site: &Service, servers: &[&Service]) -> Option<MountCause> {
     let services = std::iter::once(site).chain(servers.iter().copied());
     let mut links = services.flat_map(|service| reported_tasks(check.tables, check.observed, service));
     links.find_map(|link| describe(check.tables, link, link.activity.mount_fault.as_ref()?))
 }
 
-fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<(String, String)> {
+fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<MountCause> {
     let name = &link.service.spec.name;
     let node = node_name(tables, link.task.node?);
     let mounts = &link.task.spec.container.mounts;
@@ -79,6 +92,13 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<(Stri
             "is a directory that has since been deleted or renamed on the host",
             format!("Put {source} back on {node}, and then run {restart}."),
         ),
+        MountFaultKind::DeletedSocket => (
+            "is a socket that has since been deleted on the host, as when its server restarts",
+            format!(
+                "Once that server runs, give the task the new socket with {restart}. To keep this from recurring, mount \
+                 the socket's directory instead."
+            ),
+        ),
         MountFaultKind::Unknown => return None,
     };
     let cause = format!(
@@ -87,7 +107,11 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<(Stri
         fault.target
     );
     let fix = format!("{repair} If the site still fails, read {}.", logs_command(name));
-    Some((cause, fix))
+    Some(MountCause {
+        kind: fault.kind,
+        cause,
+        fix,
+    })
 }
 
 /// Returns a sentence that begins with a space. It is empty if the path cannot be pasted.

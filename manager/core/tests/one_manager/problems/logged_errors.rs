@@ -156,6 +156,24 @@ fn no_node_is_suspected_if_the_tasks_on_others_log_the_same_error() {
 }
 
 #[test]
+fn a_deleted_socket_explains_the_refused_connections() {
+    let fault = MountFault {
+        target: "/run/redis.sock".to_owned(),
+        kind: MountFaultKind::DeletedSocket,
+    };
+    let problem = fail_after(|_| {}, &[("shop_web", LoggedError::ConnectionRefused)], Some(&fault));
+    assert!(
+        problem.cause.contains("is a socket that has since been deleted"),
+        "{problem:?}"
+    );
+    assert_eq!(
+        problem.fix.split('`').nth(1),
+        Some("shoal service update --force shop_web")
+    );
+    assert!(!problem.fix.contains("0.0.0.0"), "{problem:?}");
+}
+
+#[test]
 fn the_fix_concerns_the_service_at_which_the_error_arises() {
     use LoggedError::{ClosedConnection, ConnectionLimit, Login, SharedMemory, Unknown};
     let enlarge = "shoal service update --shm-size 1g shop_db";
