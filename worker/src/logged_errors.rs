@@ -18,7 +18,7 @@ use crate::limits::{
 
 /// Returns the error that the container logged just before it failed. Blocks.
 pub(crate) fn before_exit(log: &Path, exit: &ExitInfo) -> Option<LoggedError> {
-    if exit.code == 0 || exit.oom_killed {
+    if exit.oom_killed {
         return None;
     }
     // A log that cannot be read has no lines, because the result only adds to a diagnosis.

@@ -1,7 +1,8 @@
 //! Connects the agent to the container engine: runs the containers of tasks and reads their logs.
 
+use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{BoxStream, StreamExt, unfold};
@@ -127,15 +128,26 @@ impl Containers for TaskContainers {
     }
 
     fn watch(&self, inputs: mpsc::Sender<Input>) {
+        let unhealthy = Mutex::new(BTreeSet::new());
         self.engine.set_listener(move |key, notification| {
             let task = task_of(key);
+            let unhealthy = || unhealthy.lock().unwrap_or_else(PoisonError::into_inner);
             let input = match notification {
-                Notification::Exited { exit, log } => Input::ContainerExited {
-                    task,
-                    exit: container_exit(&exit, log.as_deref()),
-                },
-                Notification::Healthy => Input::Healthy { task },
-                Notification::Unhealthy(reason) => Input::Unhealthy { task, reason },
+                Notification::Exited { exit, log } => {
+                    // A program that is stopped for its health may well exit with 0.
+                    let was_unhealthy = unhealthy().remove(&task);
+                    let log = if was_unhealthy || exit.code != 0 { log } else { None };
+                    let exit = container_exit(&exit, log.as_deref());
+                    Input::ContainerExited { task, exit }
+                }
+                Notification::Healthy => {
+                    unhealthy().remove(&task);
+                    Input::Healthy { task }
+                }
+                Notification::Unhealthy(reason) => {
+                    unhealthy().insert(task);
+                    Input::Unhealthy { task, reason }
+                }
             };
             // Sending fails only after the node has left the swarm.
             let _left = inputs.blocking_send(input);

@@ -3,7 +3,7 @@
 //!
 //! Each is a clause with its commands in backticks. None quotes a task's output or environment.
 
-use shoal_proto::model::{COMPOSE_SERVICE_LABEL, Mount, MountKind, ServiceSpec, Task};
+use shoal_proto::model::{COMPOSE_SERVICE_LABEL, LoggedError, Mount, MountKind, ServiceSpec, Task};
 use shoal_syntax::label::{CHECKOUT, COMPOSE_CONTAINER, FILL_FROM};
 use shoal_syntax::reference::is_reference;
 
@@ -20,8 +20,9 @@ pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
         let remedy = for_health_check(spec, task);
         return Some(match last_logged_error(task) {
             Some(error) => format!(
-                "{remedy}; for the error in its log, {}",
-                logged_errors::remedy(spec, task.slot, error)
+                "{remedy}; for the error in its log, {}{}",
+                logged_errors::remedy(spec, task.slot, error),
+                independent_check(error)
             ),
             None => remedy,
         });
@@ -52,6 +53,23 @@ pub(crate) fn for_task(spec: &ServiceSpec, task: &Task) -> Option<String> {
         "push the image or load it on a manager, then run `shoal service update --force {name}`; \
          for a private image, {log_in}"
     ))
+}
+
+/// Continues a remedy if the error shows that a health check may have failed because of another server.
+fn independent_check(error: LoggedError) -> &'static str {
+    let is_about_other_server = matches!(
+        error,
+        LoggedError::ConnectionRefused
+            | LoggedError::Unreachable
+            | LoggedError::NameLookup
+            | LoggedError::ApiFailure
+            | LoggedError::ApiQuota
+    );
+    if is_about_other_server {
+        "; if the check asks that server, take that out of it, or each of that server's outages stops these tasks too"
+    } else {
+        ""
+    }
 }
 
 pub(crate) fn could_not_get_image(task: &Task) -> bool {

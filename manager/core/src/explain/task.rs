@@ -80,6 +80,9 @@ fn add_known_failure(tables: &Tables, task: &Task, diagnosis: &mut Diagnosis) {
     {
         if diagnosis.stage == Stage::Start && previous.status.has_failed_health_check() {
             diagnosis.reason += "; the previous task failed its health check";
+            if let Some(error) = last_logged_error(previous) {
+                diagnosis.reason += &format!(", and its log reports {}", logged_errors::describe(error));
+            }
         }
         diagnosis.remedy = remedy;
     }
