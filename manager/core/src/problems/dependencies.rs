@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use shoal_proto::model::{Condition, MountKind, Rule, Service, ServiceSpec, Timestamp};
 
-use super::check::{AVAILABILITY, Check, Key, Subject, Suspect, sentence};
+use super::check::{AVAILABILITY, Check, Key, Subject, Suspect, family, sentence};
+use crate::alerts::silenced_until;
 use crate::explain::remedies::{self, up_command};
 use crate::limits::{BACKOFF_RESET_AFTER, DEPENDENCIES_NAMED_MAX, ROUTE_RELEASE_SUSPECTED, SLOW_START};
 use crate::named_hosts::{self, networks, resolves_to};
@@ -97,11 +98,7 @@ impl<'a> Dependencies<'a> {
     /// Returns the problems that these services have while they are down. A service that declares a dependency on
     /// `dependent`, as a worker may on its site, is left out: its message must not stand for the site's outage.
     pub(super) fn suspects(&self, dependent: &Service) -> Vec<Suspect> {
-        let is_client = |other: &Service| {
-            let declared = other.spec.dependencies().unwrap_or_default();
-            declared.iter().any(|(name, _)| *name == dependent.spec.name)
-        };
-        let neighbours = self.neighbours.iter().filter(|other| !is_client(other));
+        let neighbours = self.neighbours.iter().filter(|other| !declares(other, dependent));
         let mut suspects = Vec::new();
         for service in self.declared.iter().chain(neighbours) {
             suspects.push(Suspect {
@@ -112,12 +109,41 @@ impl<'a> Dependencies<'a> {
         suspects
     }
 
+    /// Returns the announced errors of the sites that `dependent` declares, unless it has its own message already. A
+    /// worker that fails along with its site usually lacks the same server.
+    pub(super) fn failing_sites(&self, tables: &Tables, dependent: &Service, now: Timestamp) -> Vec<Suspect> {
+        let open = || tables.problem_records().filter(|record| record.end.is_none());
+        let is_announced = open().any(|record| {
+            let problem = &record.problem;
+            let is_own = family(problem.rule) == AVAILABILITY && problem.subject.service == dependent.spec.name;
+            is_own && problem.caused_by.is_none()
+        });
+        if is_announced {
+            return Vec::new();
+        }
+        let has_errors = |site: &Service| {
+            let mut problems = open().map(|record| &record.problem);
+            problems.any(|problem| {
+                let is_of_site = problem.rule == Rule::RouteErrors && problem.subject.service == site.spec.name;
+                is_of_site && silenced_until(tables, problem, now).is_none()
+            })
+        };
+        let sites = self.declared.iter().filter(|site| has_errors(site));
+        sites.flat_map(|site| route_suspects(tables, site)).collect()
+    }
+
     /// Returns whether one of the services has run steadily since about the time of an exit, but not before it.
     pub(super) fn has_returned_since(&self, check: &Check<'_>, exit: Timestamp) -> bool {
         let mut tasks = self.all().flat_map(|service| check.tables.service_tasks(service.id));
         tasks
             .any(|task| has_run_for(task, BACKOFF_RESET_AFTER, check.now) && task.status.timestamp + SLOW_START >= exit)
     }
+}
+
+/// Returns whether `client` names `server` among its dependencies.
+pub(super) fn declares(client: &Service, server: &Service) -> bool {
+    let declared = client.spec.dependencies().unwrap_or_default();
+    declared.iter().any(|(name, _)| *name == server.spec.name)
 }
 
 /// Returns the services of its own stack that the site may need.
@@ -129,8 +155,8 @@ pub(super) fn needed_in_stack<'a>(
     let mut needed: Vec<&Service> = Vec::new();
     for other in dependencies.all() {
         let is_declared = dependencies.declared.iter().any(|known| known.id == other.id);
-        let may_be_needed =
-            is_declared || names_host(&service.spec, &other.spec) || tables.route_spec(other.id).is_none();
+        let is_backend = tables.route_spec(other.id).is_none() && !declares(other, service);
+        let may_be_needed = is_declared || names_host(&service.spec, &other.spec) || is_backend;
         let is_listed = needed.iter().any(|known| known.id == other.id);
         if may_be_needed && !is_listed && other.spec.stack() == service.spec.stack() {
             needed.push(other);

@@ -479,12 +479,18 @@ impl AvailabilityRules<'_> {
     fn relate_to_surroundings(&self, check: &mut Check<'_>) {
         let tables = check.tables;
         let observed = check.observed;
+        let now = check.now;
         let failure_times = self.slots.failed.iter().map(|task| task.status.timestamp);
         let failed_at = failure_times.max().unwrap_or(check.now);
         let maintenance_until = excuses::for_tasks(check, self.dependencies.all(), failed_at).unwrap_or_default();
         let Some(finding) = check.availability() else { return };
         finding.expected_until = finding.expected_until.max(maintenance_until);
         finding.suspects.extend(self.dependencies.suspects(self.service));
+        if !self.service.spec.mode.is_job() && tables.route_spec(self.service.id).is_none() {
+            finding
+                .suspects
+                .extend(self.dependencies.failing_sites(tables, self.service, now));
+        }
         if finding.problem.rule == Rule::JobFailed {
             for other in self.dependencies.all() {
                 finding.delay = JOB_CAUSE_WAIT;

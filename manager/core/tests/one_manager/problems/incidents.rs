@@ -480,6 +480,34 @@ fn a_failing_worker_does_not_hide_the_outage_of_its_site() {
 }
 
 #[test]
+fn a_worker_that_fails_just_after_its_site_is_listed_under_it() {
+    let mut swarm = Swarm::new();
+    swarm.create(probed(in_stack("shop", "web", service("web", 1))));
+    swarm.create(labelled(
+        "depends-on",
+        "web",
+        in_stack("shop", "worker", service("worker", 1)),
+    ));
+    swarm.wait(600);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(100);
+    swarm.crashing_image = Some("worker");
+    swarm.wait(300);
+    swarm.assert_outage(SITE);
+    let views = swarm.list(ActorKind::Host, None);
+    let site = views
+        .iter()
+        .find(|view| view.problem.rule == Rule::RouteErrors)
+        .unwrap();
+    assert!(!site.problem.fix.contains("shop_worker"), "{site:#?}");
+
+    swarm.fail_routes(&[]);
+    swarm.report(HealthReport::default());
+    swarm.wait(600);
+    swarm.assert_outage("The tasks of service shop_worker keep exiting");
+}
+
+#[test]
 fn a_run_that_the_user_has_stopped_is_described_as_stopped() {
     let mut swarm = Swarm::new();
     swarm.create(labelled("schedule", "0 * * * *", job("endless")));
