@@ -46,8 +46,9 @@ pub struct LogSource {
     pub task: TaskId,
     /// Whether the task may have been removed, so that only its node's archive has the log.
     may_be_archived: bool,
-    /// When the problem was recorded or the task failed, so that a repeated message has the same lines.
-    until: Timestamp,
+    /// When the problem was recorded or the task failed. It is `None` for a task that keeps running, because a node
+    /// takes the last lines before it applies this limit, and those of a busy program would all be later.
+    until: Option<Timestamp>,
 }
 
 impl LogSource {
@@ -56,7 +57,7 @@ impl LogSource {
         LogOptions {
             stdout: true,
             stderr: true,
-            until: Some(self.until),
+            until: self.until,
             tail: Some(EXCERPT_LINES_READ),
             // A task is searched by its ID, so the archives need no service name.
             archive: self.may_be_archived.then(String::new),
@@ -154,13 +155,14 @@ fn of_task(task: &Task, record: &ProblemRecord) -> Excerpt {
     if has_failed(task) {
         until = until.max(task.status.timestamp);
     }
+    let has_stopped = !is_live(task) || task.status.state.is_terminal();
     Excerpt {
         name: task_name(task),
         source: Some(LogSource {
             service: task.service,
             task: task.id,
             may_be_archived: record.problem.rule == Rule::ReleaseFailed,
-            until,
+            until: has_stopped.then_some(until),
         }),
         lines: Vec::new(),
     }
@@ -216,7 +218,7 @@ fn of_release(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt> {
             service: ServiceId::from_random(0),
             task: id,
             may_be_archived: true,
-            until: record.meta.created_at,
+            until: Some(record.meta.created_at),
         }),
         lines: Vec::new(),
     })

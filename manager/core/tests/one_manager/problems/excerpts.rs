@@ -104,6 +104,15 @@ fn a_task_that_a_revert_has_removed_is_quoted_from_the_archive() {
 }
 
 #[test]
+fn the_log_of_a_running_task_is_read_to_its_end() {
+    let mut swarm = Swarm::new();
+    add_channel(&mut swarm, true);
+    swarm.create(with_routes(&[SITE], service("web", 1)));
+    swarm.fail_routes(&[SITE]);
+    assert_eq!(next_excerpt(&mut swarm).source.unwrap().options().until, None);
+}
+
+#[test]
 fn an_access_log_does_not_hide_the_errors() {
     let mut excerpt = Excerpt::default();
     for line in [
