@@ -28,6 +28,15 @@ const ERROR_WORDS: [&str; 8] = [
     "denied",
 ];
 
+/// The lines with which Python joins the tracebacks of chained exceptions.
+const TRACEBACK_JOINTS: [&str; 2] = [
+    "During handling of the above exception, another exception occurred:",
+    "The above exception was the direct cause of the following exception:",
+];
+
+/// How Python, Java and Node.js begin the lines of a stack trace, which often have the word `error` in a name.
+const FRAME_PREFIXES: [&str; 3] = ["raise ", "File \"", "at "];
+
 /// The last lines of a program's output, and its last errors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Excerpt {
@@ -73,7 +82,8 @@ impl Excerpt {
         let text = without_controls(&without_colors(text));
         let line = shorten(text.trim().to_owned(), EXCERPT_LINE_BYTES);
         // Python underlines the failing part of a line with carets.
-        if !line.contains(char::is_alphanumeric) || is_successful_request(&text) {
+        let is_filler = !line.contains(char::is_alphanumeric) || TRACEBACK_JOINTS.contains(&line.as_str());
+        if is_filler || is_successful_request(&text) {
             return;
         }
         self.lines.retain(|earlier| *earlier != line);
@@ -118,6 +128,9 @@ fn is_successful_request(line: &str) -> bool {
 }
 
 fn tells_of_error(line: &str) -> bool {
+    if FRAME_PREFIXES.iter().any(|prefix| line.starts_with(prefix)) {
+        return false;
+    }
     let line = line.to_lowercase();
     ERROR_WORDS.iter().any(|word| line.contains(word))
 }

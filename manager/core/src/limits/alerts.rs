@@ -82,8 +82,9 @@ pub(crate) const OUTAGE_STAGGER: Duration = Duration::from_secs(1);
 /// The log lines that a message quotes. An error is often followed by the access log's line for its request.
 pub(crate) const EXCERPT_LINES: usize = 5;
 
-/// The log lines among which those are chosen. Probes and health checks add a few lines a second during a release.
-pub(crate) const EXCERPT_LINES_READ: u64 = 50;
+/// The log lines among which those are chosen. Probes and health checks add a few lines a second during a release,
+/// and one traceback can have 50.
+pub(crate) const EXCERPT_LINES_READ: u64 = 200;
 
 /// The length of each quoted line.
 pub(crate) const EXCERPT_LINE_BYTES: usize = 240;

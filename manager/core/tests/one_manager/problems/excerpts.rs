@@ -137,6 +137,24 @@ fn an_access_log_does_not_hide_the_errors() {
 }
 
 #[test]
+fn a_traceback_s_frames_do_not_displace_its_errors() {
+    let mut excerpt = Excerpt::default();
+    for line in [
+        "ConnectionRefusedError: [Errno 111]",
+        "During handling of the above exception, another exception occurred:",
+        "  File \"error.py\", line 1",
+        "    raise URLError(err)",
+        "  File \"error.py\", line 2",
+        "    raise ApiError(err)",
+        "ApiError: payments",
+        "GET /1",
+    ] {
+        excerpt.push(line);
+    }
+    assert_eq!(excerpt.lines()[0], "ConnectionRefusedError: [Errno 111]");
+}
+
+#[test]
 fn successful_requests_and_underlines_are_not_quoted() {
     let mut excerpt = Excerpt::default();
     let kept = ["KeyError: 'id'", r#"10.0.0.2 - - "GET /cart HTTP/1.1" 500 -"#];
