@@ -1,5 +1,7 @@
 //! Turns the errors of workers and the scheduler's remedies into fixes with whole commands.
 
+use std::path::Path;
+
 use shoal_proto::model::{Id, MountKind, RestartCondition, Service, ServiceSpec, Task, TaskId, TaskState, Timestamp};
 use shoal_syntax::label::{DEVICES, POST_START};
 
@@ -166,6 +168,9 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
         return "To have it start again after a reboot, set restart to unless-stopped in the Compose file.".to_owned();
     }
     if lacks_command(task) {
+        if let Some(advice) = for_denied_program(tables, task) {
+            return advice;
+        }
         let mounted = if spec.task.container.mounts.is_empty() {
             ""
         } else {
@@ -198,6 +203,29 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
         Some(remedy) => format!("{remedy} {logs}"),
         None => logs,
     }
+}
+
+/// Returns the fix for a program in a bind mount that the task may not execute.
+fn for_denied_program(tables: &Tables, task: &Task) -> Option<String> {
+    let (_, rest) = task.status.error.split_once("exec: \"")?;
+    let (program, _) = rest.split_once("\": permission denied")?;
+    let mounts = task.spec.container.mounts.iter();
+    let mount = mounts
+        .filter(|mount| Path::new(program).starts_with(&mount.target))
+        .max_by_key(|mount| mount.target.len())?;
+    let MountKind::Bind { source, .. } = &mount.kind else {
+        return None;
+    };
+    let path = format!("{source}{}", program.strip_prefix(mount.target.trim_end_matches('/'))?);
+    if !is_safe_to_paste(&path) {
+        return None;
+    }
+    Some(format!(
+        "The program comes from {}, where it is not executable or its file system is mounted noexec. There, run \
+         `chmod +x '{path}'`. If `findmnt -T '{path}'` shows noexec, remount its TARGET with mount -o remount,exec, or \
+         move the program.",
+        node_of(tables, task)
+    ))
 }
 
 /// Returns the fix if the task has failed while its predecessor still runs on the same node and the same data.
@@ -510,7 +538,7 @@ pub(super) fn for_waiting(spec: &ServiceSpec, remedy: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use shoal_proto::model::TaskExit;
+    use shoal_proto::model::{Mount, MountKind, TaskExit};
 
     use super::{ServiceSpec, Tables, TaskState, for_failed, for_rejected, for_waiting};
     use crate::plan::tasks::sample_task;
@@ -561,6 +589,23 @@ mod tests {
         for (code, is_blamed) in [(1, false), (126, true), (127, true)] {
             let fix = fix_for(TaskState::Failed, "task: non-zero exit", Some(code));
             assert_eq!(fix.starts_with("Correct the command"), is_blamed, "{fix}");
+        }
+    }
+
+    #[test]
+    fn a_denied_program_in_a_bind_mount_is_named_by_its_host_path() {
+        let tables = Tables::default();
+        let mut spec = ServiceSpec::default();
+        let kind = MountKind::Bind {
+            source: "/srv/tools".to_owned(),
+            options: Default::default(),
+        };
+        spec.task.container.mounts.push(Mount::new(kind, "/tools"));
+        let mut task = sample_task(&tables, &spec);
+        for (program, is_mounted) in [("/tools/export.sh", true), ("/toolset/export.sh", false)] {
+            task.status.error = format!("exec: \"{program}\": permission denied");
+            let fix = for_failed(&tables, &spec, &task, &[]);
+            assert_eq!(fix.contains("`findmnt -T '/srv/tools/export.sh'`"), is_mounted, "{fix}");
         }
     }
 
