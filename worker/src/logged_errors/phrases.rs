@@ -177,6 +177,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "no pg_hba.conf entry",
             "pg_hba.conf rejects",
             "is not permitted to log in",
+            "is not currently accepting connections",
             "is not allowed to connect to this",
         ],
     ),
@@ -439,6 +440,10 @@ mod tests {
             (
                 r#"FATAL:  private key file "/run/secrets/key" has group or world access"#,
                 Some(LoggedError::KeyFileMode),
+            ),
+            (
+                r#"FATAL:  database "shop" is not currently accepting connections"#,
+                Some(LoggedError::AccessRule),
             ),
             (
                 r#"DETAIL:  User "app" has an expired password."#,

@@ -40,16 +40,16 @@ const FOR_TRANSACTION_IDS: &str =
     "end the oldest transactions, drop unused replication slots, and run VACUUM in the database that the log names";
 const FOR_NAME_LOOKUP: &str = "check the name that the log shows: a service's name needs a running task on a shared \
     network, and an outside name needs the node's name servers";
-const FOR_CONNECTION_REFUSED: &str =
-    "check the host and the port that the log shows, and that the server there runs and listens on 0.0.0.0";
+const FOR_CONNECTION_REFUSED: &str = "check the host and the port that it connects to, that the name resolves to the right address, and that the \
+    server runs; a server in another container must listen on 0.0.0.0";
 const FOR_CERTIFICATE: &str =
     "renew that server's certificate, or add its CA to the image; also check the node's clock";
 const FOR_LOGIN: &str = "make the service's password match the database's; PostgreSQL and MySQL keep their first \
     password until ALTER USER changes it, whatever their variables say";
 const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the expiry for the user that the log names: \
     ALTER ROLE NAME VALID UNTIL 'infinity' in PostgreSQL, or ALTER USER with a new password in MySQL";
-const FOR_ACCESS_RULE: &str =
-    "let the user log in, and admit the whole subnet of the service's network, as in pg_hba.conf";
+const FOR_ACCESS_RULE: &str = "let the user log in, and admit the whole subnet of the service's network, as in pg_hba.conf; if the database \
+    accepts no connections, run ALTER DATABASE NAME ALLOW_CONNECTIONS true from another one, such as template1";
 const FOR_MISSING_DATABASE: &str =
     "correct the database's name in the settings, or create it; if it was dropped, restore a backup";
 const FOR_SCHEMA: &str = "run the migration that this version needs, or deploy the version that matches the database; \
