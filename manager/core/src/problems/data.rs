@@ -35,6 +35,12 @@ const SEE_STATUS: &str = "Run `shoal backup status` to see the cause and the age
 const CHECK_STORAGE: &str =
     "Check that the storage is up, has free space and quota, and lets the node write. Its own log may have the reason.";
 
+/// restic follows a redirect with GET, so that is also its error for an upload to a storage that has moved.
+const NOT_FOUND: &str = "404 Not Found";
+
+const CHECK_LOCATION: &str = "The storage may have moved, or may redirect its requests. If so, give its new address to \
+    shoal backup enable, or put it in the service's label shoal.backup.to.";
+
 const FREE_NEW_LOCATION: &str = "Retention removes nothing in a newly set location until a backup has succeeded there. \
     Enlarge the storage, or remove backups that you no longer need with restic forget --prune.";
 
@@ -528,6 +534,8 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
             "Add that program to the image, or correct the label, and deploy the service.".to_owned(),
             "Then",
         )
+    } else if failure == Some(BackupFailure::Storage) && cause.contains(NOT_FOUND) {
+        (format!("{CHECK_LOCATION} {CHECK_STORAGE}"), "Remove the cause, then")
     } else if failure == Some(BackupFailure::Storage) {
         (format!("{CHECK_STORAGE} {SEE_STATUS}"), "Remove the cause, then")
     } else {
