@@ -10,6 +10,7 @@ use super::retention_rules::keeps_fewer;
 use crate::labels::backups::{BackupSettings, MANUAL, Settings, StandbySettings, bind_source, without_adjustments};
 use crate::store::Tables;
 use crate::store::mounts::local_mounts;
+use crate::volumes::backed_up::{BackedUpSlot, backup_records_of};
 use crate::volumes::default_backups::{is_left_out, obstacle, with_default};
 
 /// Returns the warnings about the backups and the standby copy that a spec asks for.
@@ -89,6 +90,31 @@ pub(crate) fn for_ended_backups(tables: &Tables, before: &ServiceSpec, after: &S
         Settings::from_labels(&without_adjustments(&labels)).is_ok_and(|settings| settings.backup.is_some())
     };
     (has_backups(before) && !has_backups(after)).then(|| remedy(before, after))
+}
+
+/// Returns what the change takes from copies that otherwise go on, or from the standby copy, and the remedy. No rule
+/// would notice these losses afterwards.
+pub(crate) fn weaker_copies(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Option<(String, String)> {
+    if before.labels == after.labels {
+        return None;
+    }
+    let settings = |spec: &ServiceSpec| Settings::from_labels(&without_adjustments(&effective(tables, spec).labels));
+    let old = settings(before).ok()?;
+    let new = settings(after).ok()?;
+    let mut losses = Vec::new();
+    // The label may have moved to another member of the group.
+    let has_other_standby = backup_records_of(tables, &after.name, 1)
+        .into_iter()
+        .any(|record| record.service != after.name && BackedUpSlot::new(tables, record).settings.standby.is_some());
+    if let Some(standby) = old.standby
+        && !has_other_standby
+    {
+        losses.extend(ended_standby(standby, new.standby));
+    }
+    if let (Some(old), Some(new)) = (&old.backup, &new.backup) {
+        losses.extend(ended_steps(old, new));
+    }
+    (!losses.is_empty()).then(|| (losses.join(", and "), remedy(before, after)))
 }
 
 /// Returns the old and the new rules of retention, if the next scheduled backup may remove what the old ones have kept.
@@ -202,30 +228,39 @@ fn weaker_backups(old: &BackupSettings, new: Option<&BackupSettings>) -> Vec<Str
     if old.schedule.is_some() && new.schedule.is_none() {
         losses.push("ends its scheduled backups".to_owned());
     }
-    if old.verify_schedule.is_some() && new.verify_schedule.is_none() {
-        losses.push("ends the scheduled verification of its backups".to_owned());
-    }
-    if old.command.is_some() && new.command.is_none() {
-        losses.push(format!("no longer runs {BACKUP_COMMAND} before its backups"));
-    }
+    losses.extend(ended_steps(old, new));
     if old.schedule.is_some() && keeps_fewer(old, new) {
         losses.push(format!("keeps fewer backups (see the label {BACKUP_KEEP})"));
     }
     losses
 }
 
-fn weaker_standby(old: StandbySettings, new: Option<StandbySettings>) -> Vec<String> {
-    let Some(new) = new else {
-        return vec!["ends its standby copy".to_owned()];
-    };
+fn ended_steps(old: &BackupSettings, new: &BackupSettings) -> Vec<String> {
     let mut losses = Vec::new();
-    if new.interval > old.interval {
-        losses.push("lets its standby copy grow older".to_owned());
+    if old.verify_schedule.is_some() && new.verify_schedule.is_none() {
+        losses.push("ends the scheduled verification of its backups".to_owned());
     }
-    if old.failover_after.is_some() && new.failover_after.is_none() {
-        losses.push("ends its automatic failover".to_owned());
+    if old.command.is_some() && new.command.is_none() {
+        losses.push(format!("no longer runs {BACKUP_COMMAND} before its backups"));
     }
     losses
+}
+
+fn weaker_standby(old: StandbySettings, new: Option<StandbySettings>) -> Vec<String> {
+    let mut losses = Vec::new();
+    if new.is_some_and(|new| new.interval > old.interval) {
+        losses.push("lets its standby copy grow older".to_owned());
+    }
+    losses.extend(ended_standby(old, new));
+    losses
+}
+
+fn ended_standby(old: StandbySettings, new: Option<StandbySettings>) -> Option<String> {
+    let Some(new) = new else {
+        return Some("ends its standby copy".to_owned());
+    };
+    let ends_failover = old.failover_after.is_some() && new.failover_after.is_none();
+    ends_failover.then(|| "ends its automatic failover".to_owned())
 }
 
 fn has_copies(settings: &Settings) -> bool {

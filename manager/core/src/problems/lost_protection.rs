@@ -1,5 +1,5 @@
 //! Describes, as events, changes that are often mistakes and that no rule would notice afterwards: the removal of a
-//! probed site, the end of backups or of a job's schedule, a shorter retention, a release that takes a volume or a
+//! probed site, the end of backups, a standby copy or a job's schedule, a shorter retention, a release that takes a volume or a
 //! probed path away, and a rollback that takes a guard away. [`refused_visitors`] has those that keep visitors out.
 //!
 //! Their commands print a warning at most, which a script hides. Each may be intended, so it gives one message
@@ -16,7 +16,7 @@ use super::lost_hosts::lost_hosts;
 use super::refused_visitors;
 use super::swarm::swarm_subject;
 use super::task_fixes::RENAME_VOLUME;
-use crate::backups::warnings::{for_ended_backups, shorter_retention, shorter_retention_in};
+use crate::backups::warnings::{for_ended_backups, shorter_retention, shorter_retention_in, weaker_copies};
 use crate::explain::remedies::{one_replica, up_command};
 use crate::labels::routes::effective_routes;
 use crate::names::name_list;
@@ -275,6 +275,12 @@ fn of_backups_or_schedule(tables: &Tables, before: &ServiceSpec, service: &Servi
         let cause =
             format!("Its retention has changed from {old} to {new}. Its next scheduled backup removes the others.");
         let fix = format!("If that was a mistake, undo the change of the label {BACKUP_KEEP} before that backup.");
+        return Some(release_warning(service, now, &title, &cause, &fix));
+    }
+    if let Some((losses, remedy)) = weaker_copies(tables, before, after) {
+        let title = format!("The data of service {name} is now less protected");
+        let cause = format!("A change of its labels {losses}.");
+        let fix = format!("If that was a mistake, {remedy}. Then check `shoal backup status`.");
         return Some(release_warning(service, now, &title, &cause, &fix));
     }
     if after.labels.contains_key(SCHEDULE) && is_scaled_to_zero(after) && !is_scaled_to_zero(before) {

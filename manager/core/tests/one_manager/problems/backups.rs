@@ -305,6 +305,29 @@ fn replicas_take_turns_if_their_backups_outlast_the_schedule() {
 }
 
 #[test]
+fn the_end_of_a_standby_copy_or_of_a_backup_s_command_is_announced() {
+    for (label, value, loss) in [
+        ("standby", "1m", "ends its standby copy"),
+        ("backup.command", "pg_dumpall", "no longer runs shoal.backup.command"),
+    ] {
+        let mut swarm = with_default_backups();
+        let plain = swarm.host.plane.tables().service_named("shop_db").unwrap().spec.clone();
+        let warnings = |swarm: &Swarm| -> Vec<String> {
+            let events = swarm.records(true).into_iter();
+            let warnings = events.filter(|record| record.problem.severity == Severity::Warning);
+            warnings.map(|record| record.problem.cause.clone()).collect()
+        };
+        swarm.release(labelled(label, value, plain.clone()), false);
+        swarm.wait(20);
+        assert!(warnings(&swarm).is_empty());
+        swarm.release(plain, false);
+        swarm.wait(20);
+        let causes = warnings(&swarm);
+        assert!(causes.len() == 1 && causes[0].contains(loss), "{causes:?}");
+    }
+}
+
+#[test]
 fn errors_after_a_restore_name_it() {
     let mut swarm = with_default_backups();
     swarm.create(with_routes(&[SITE], in_stack("shop", "web", service("web", 1))));
