@@ -16,6 +16,11 @@ use crate::store::Tables;
 /// Precedes the task's name in the cause of a site's failure.
 pub(crate) const LOG_OF_TASK: &str = "The log of task";
 
+/// These follow the name of the task for which a site waits.
+pub(crate) const SERVER_IS_BUSY: &str = "is busy, as with a slow query or too many requests";
+pub(crate) const SERVER_IS_IDLE: &str =
+    "is idle, so it hangs or is paused, or all of its workers wait, as for a lock, a replica or its disk";
+
 /// The words with which common programs and log formats mark an error.
 const ERROR_WORDS: [&str; 8] = [
     "error",
@@ -153,7 +158,7 @@ pub(super) fn choose(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt>
         return None;
     }
     let task = if [Rule::RouteErrors, Rule::RouteSlow].contains(&problem.rule) {
-        task_with_known_error(tables, service, problem).or_else(|| serving_task(tables, service, problem))?
+        task_in_cause(tables, service, problem).or_else(|| serving_task(tables, service, problem))?
     } else if (Rule::OutOfMemory..=Rule::JobFailed).contains(&problem.rule) {
         failed_task(tables, service, record)?
     } else {
@@ -181,10 +186,20 @@ fn of_task(task: &Task, record: &ProblemRecord) -> Excerpt {
     }
 }
 
-/// Returns the task of the site's stack to whose log the cause refers.
-fn task_with_known_error<'a>(tables: &'a Tables, site: &Service, problem: &Problem) -> Option<&'a Task> {
-    let (_, rest) = problem.cause.split_once(LOG_OF_TASK)?;
-    let name = rest.split_whitespace().next()?;
+/// Returns the name of the task to whose log the cause refers, or else of the server for which the site waits.
+fn name_in_cause(cause: &str) -> Option<&str> {
+    if let Some((_, rest)) = cause.split_once(LOG_OF_TASK) {
+        return rest.split_whitespace().next();
+    }
+    let (before, _) = cause
+        .split_once(SERVER_IS_IDLE)
+        .or_else(|| cause.split_once(SERVER_IS_BUSY))?;
+    before.split_whitespace().next_back()
+}
+
+/// Returns the task of the site's stack whose log best explains the cause.
+fn task_in_cause<'a>(tables: &'a Tables, site: &Service, problem: &Problem) -> Option<&'a Task> {
+    let name = name_in_cause(&problem.cause)?;
     let services = tables.stack_services(site.spec.stack()?);
     let mut tasks = services.flat_map(|service| tables.service_tasks(service.id));
     let is_named = |task: &Task| is_live(task) && task.status.state == TaskState::Running && task_name(task) == name;

@@ -11,6 +11,7 @@ use super::probes::FailingProbe;
 use super::rate_limits::for_one_client;
 use super::task_fixes::{logs_command, restart_command, server_restart};
 use super::waits::{Link, Peer, chain, peer_at};
+use crate::alerts::{SERVER_IS_BUSY, SERVER_IS_IDLE};
 use crate::names::{node_name, task_name};
 use crate::store::Tables;
 
@@ -101,12 +102,8 @@ fn host(tables: &Tables, link: &Link<'_>) -> String {
 /// Explains why a server that waits for no other does not answer.
 fn describe_server(task: &str, load: TaskLoad) -> Option<String> {
     match load {
-        TaskLoad::Busy => Some(format!(
-            "Task {task} is busy, as with a slow query or too many requests."
-        )),
-        TaskLoad::Idle => Some(format!(
-            "Task {task} is idle, so it hangs, or all of its workers wait, as for a lock, a replica or its disk."
-        )),
+        TaskLoad::Busy => Some(format!("Task {task} {SERVER_IS_BUSY}.")),
+        TaskLoad::Idle => Some(format!("Task {task} {SERVER_IS_IDLE}.")),
         TaskLoad::Moderate | TaskLoad::Paused => None,
     }
 }
@@ -209,8 +206,8 @@ fn for_slow_server(server: &Service, port: u16) -> String {
     }
     if port != POSTGRES_PORT {
         return format!(
-            "{} may show what it is doing. {network} If it hangs, restart it with {restart}.",
-            logs_command(name)
+            "`shoal service logs --since 10m {name}` may show what it is doing, or what happened when the failures \
+             began. {network} If it hangs, restart it with {restart}."
         );
     }
     let query = "select pid, pg_blocking_pids(pid), state, wait_event, query from pg_stat_activity";

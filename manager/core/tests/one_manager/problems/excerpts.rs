@@ -3,12 +3,13 @@
 use shoal_manager_core::alerts::{Excerpt, Planner, Standing};
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
-    AlertChannelSpec, AlertRequest, ControlRequest, DataJobSuccess, LoggedError, RestartCondition, Sensitive, TaskState,
+    AlertChannelSpec, AlertRequest, ControlRequest, DataJobSuccess, LoggedError, PeerWait, ProbeFault,
+    RestartCondition, Sensitive, TaskLoad, TaskState,
 };
 
 use super::backups::{end_jobs, with_default_backups};
 use super::logged_errors::failing_swarm;
-use super::{SITE, Swarm, in_stack, service, shop, with_routes};
+use super::{SITE, Swarm, in_stack, service, shop, waits, with_routes};
 use crate::host::node;
 
 fn add_channel(swarm: &mut Swarm, quotes_logs: bool) {
@@ -101,6 +102,19 @@ fn a_task_that_a_revert_has_removed_is_quoted_from_the_archive() {
     let revisions = swarm.host.plane.tables().stack_revisions("shop");
     assert_eq!(revisions[0].failure.as_ref().unwrap().task, Some(source.task));
     assert!(source.options().archive.is_some());
+}
+
+#[test]
+fn a_site_that_waits_quotes_its_server() {
+    let mut swarm = waits::chain_of_services();
+    add_channel(&mut swarm, true);
+    let wait = PeerWait::Answer(waits::address(&swarm, "shop_api", 6432));
+    let activity = [
+        ("shop_web", TaskLoad::Idle, Some(wait)),
+        ("shop_api", TaskLoad::Idle, None),
+    ];
+    waits::fail_with(&mut swarm, ProbeFault::Timeout, &activity);
+    assert_eq!(next_excerpt(&mut swarm).name, "shop_api.1");
 }
 
 #[test]

@@ -49,7 +49,7 @@ pub(super) fn task(swarm: &Swarm, service: &str) -> Arc<Task> {
     Arc::clone(tasks.find(|task| task.service_name == service).unwrap())
 }
 
-fn address(swarm: &Swarm, service: &str, port: u16) -> SocketAddr {
+pub(super) fn address(swarm: &Swarm, service: &str, port: u16) -> SocketAddr {
     let network = swarm.host.plane.tables().network_named("net").unwrap().id;
     let task = task(swarm, service);
     let attachment = task.attachments.iter().find(|it| it.network == network).unwrap();
@@ -65,7 +65,11 @@ pub(super) fn observed(swarm: &Swarm) -> Vec<&str> {
     names
 }
 
-fn fail_with(swarm: &mut Swarm, fault: ProbeFault, services: &[(&str, TaskLoad, Option<PeerWait>)]) -> Problem {
+pub(super) fn fail_with(
+    swarm: &mut Swarm,
+    fault: ProbeFault,
+    services: &[(&str, TaskLoad, Option<PeerWait>)],
+) -> Problem {
     fail_and_log(swarm, fault, services, None)
 }
 
