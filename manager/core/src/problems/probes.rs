@@ -1,6 +1,6 @@
 //! Finds and describes the results of a route's probes. `routes` combines them with the visitors' errors.
 
-use shoal_proto::model::{NodeId, NodeState, PeerWait, ProbeFault, Route, Rule, Service, TaskActivity, TaskState};
+use shoal_proto::model::{NodeId, NodeState, ProbeFault, Route, Rule, Service, TaskActivity, TaskState};
 use shoal_syntax::label::{ROUTE, ROUTE_PROBE};
 
 use super::check::Check;
@@ -51,7 +51,7 @@ pub(super) fn failing(check: &mut Check<'_>, service: &Service, url: &str) -> Op
         let mut node_advice = String::new();
         if let Some(suspect) = node_among_several(tables, service, &finding.task) {
             cause += &format!(" That task runs on {}.", node_name(tables, suspect));
-            if !is_shared_with_others(check, service, suspect) {
+            if !is_shared_with_others(check, service, suspect) && !fails_beyond(check, service, url, suspect) {
                 node_advice = advice_for_node(tables, service, suspect);
             }
         }
@@ -137,21 +137,35 @@ fn node_among_several(tables: &Tables, service: &Service, name: &str) -> Option<
     running().any(|task| task.node != Some(node)).then_some(node)
 }
 
-/// Returns whether a task on another node logs the same error as one on this node, or cannot connect to the same server.
+/// Returns whether a task on another node logs the same error as one on this node, or waits for the same server.
 fn is_shared_with_others(check: &Check<'_>, service: &Service, node: NodeId) -> bool {
     let links = reported_tasks(check.tables, check.observed, service);
     let (here, elsewhere): (Vec<Link<'_>>, Vec<Link<'_>>) =
         links.into_iter().partition(|link| link.task.node == Some(node));
     let has_same_fault = |one: &TaskActivity, other: &TaskActivity| {
         let has_same_error = one.logged_error.is_some() && one.logged_error == other.logged_error;
-        let cannot_connect = matches!(one.wait, Some(PeerWait::Connection(_)));
-        has_same_error || (cannot_connect && one.wait == other.wait)
+        let has_same_wait = one.wait.is_some() && one.wait == other.wait;
+        has_same_error || has_same_wait
     };
     here.iter().any(|one| {
         elsewhere
             .iter()
             .any(|other| has_same_fault(one.activity, other.activity))
     })
+}
+
+/// Returns whether most of the visitors' requests fail, although the node has at most half of the running tasks.
+fn fails_beyond(check: &Check<'_>, service: &Service, url: &str, node: NodeId) -> bool {
+    let mut routes = check
+        .observed
+        .reports
+        .values()
+        .flat_map(|report| &report.failing_routes);
+    let do_most_fail = routes.any(|route| route.url == url && route.is_down);
+    let tasks = check.tables.service_tasks(service.id);
+    let running = tasks.filter(|task| is_live(task) && task.status.state == TaskState::Running);
+    let (here, elsewhere): (Vec<_>, Vec<_>) = running.partition(|task| task.node == Some(node));
+    do_most_fail && here.len() <= elsewhere.len()
 }
 
 /// A service with local data gets no command, because its task would start elsewhere without that data.

@@ -1,8 +1,8 @@
 //! The alert of a failing site or task names the known error in its log.
 
 use shoal_proto::model::{
-    ControlRequest, HealthReport, LoggedError, MountFault, MountFaultKind, NetworkSpec, ProbeFault, ProbeFinding,
-    Problem, ServiceMode, TaskActivity, TaskExit, TaskLoad, TaskState, TaskStatus, Timestamp, Ulimit,
+    ControlRequest, FailingRoute, HealthReport, LoggedError, MountFault, MountFaultKind, NetworkSpec, ProbeFault,
+    ProbeFinding, Problem, ServiceMode, TaskActivity, TaskExit, TaskLoad, TaskState, TaskStatus, Timestamp, Ulimit,
 };
 
 use super::advice::probed;
@@ -116,9 +116,9 @@ fn the_scaling_of_a_site_explains_only_the_errors_that_its_requests_cause() {
 }
 
 #[test]
-fn no_node_is_suspected_if_the_tasks_on_others_log_the_same_error() {
+fn no_node_is_suspected_if_the_tasks_on_others_fail_too() {
     let error = Some(LoggedError::Login);
-    for (error_on_worker, is_suspected) in [(None, true), (error, false)] {
+    for (error_on_worker, is_down, is_suspected) in [(None, false, true), (error, false, false), (None, true, false)] {
         let mut swarm = Swarm::new();
         swarm.create(probed(service("web", 2)));
         swarm.wait(600);
@@ -145,6 +145,13 @@ fn no_node_is_suspected_if_the_tasks_on_others_log_the_same_error() {
             task: format!("web.{slot}"),
             fault: ProbeFault::Status(500),
             is_late: false,
+        });
+        of_manager.failing_routes.push(FailingRoute {
+            service: "web".to_owned(),
+            url: SITE.to_owned(),
+            error_percent: 40,
+            is_down,
+            connect_fault: None,
         });
         send(&mut swarm, of_manager);
         let (_, of_worker) = report(&swarm, worker(), error_on_worker);
