@@ -148,11 +148,12 @@ fn describe_wait(
             "Repair that service.".to_owned(),
         ),
         Peer::Gone => (
-            format!("{symptom} {address}, which no task has any more"),
+            format!("{symptom} {address}, which is in the subnet of one of its networks, where no task has it"),
             format!(
                 "So that it looks the address up again, run {}. If the server has endpoint_mode: dnsrr, each of its \
                  releases repeats this, so remove that setting. If the address is in the client's settings, replace it \
-                 with the service's name.",
+                 with the service's name. If it is that of a server outside the swarm, the network hides that server, so \
+                 create the network again with another subnet (networks.NAME.ipam.config in the Compose file).",
                 restart_command(&link.service.spec.name)
             ),
         ),

@@ -179,7 +179,7 @@ fn each_wait_has_its_own_advice() {
     for (wait, cause, fix) in [
         (PeerWait::Connection(outside), "a firewall", "nft list ruleset"),
         (PeerWait::Answer(outside), "from 203.0.113.5:443", "is slow or hangs"),
-        (PeerWait::Connection(unused), "no task has any more", "--force shop_web"),
+        (PeerWait::Connection(unused), "where no task has it", "--force shop_web"),
         (PeerWait::NameLookup, "waits for a name server", "/etc/resolv.conf"),
     ] {
         let mut swarm = chain_of_services();
