@@ -192,6 +192,14 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
     if let Some(error) = last_logged_error(task) {
         return format!("{logs} {}", sentence(&logged_errors::remedy(spec, task.slot, error)));
     }
+    if is_killed_from_outside(task) {
+        return format!(
+            "Shoal did not stop it, so look on {} for what has sent the signal, such as earlyoom, systemd-oomd, a cron \
+             script or a user; the journal there may name it. It may also come from inside the container, as \
+             from timeout. {logs}",
+            node_of(tables, task)
+        );
+    }
     if !was_stopped_by_worker(task) {
         return logs;
     }
@@ -203,6 +211,13 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
         Some(remedy) => format!("{remedy} {logs}"),
         None => logs,
     }
+}
+
+/// Returns whether a signal has ended the task, and neither its health check nor a lack of memory was the reason.
+fn is_killed_from_outside(task: &Task) -> bool {
+    let has_known_reason =
+        task.status.has_failed_health_check() || task.status.exit.is_some_and(|exit| exit.oom_killed);
+    task.status.state == TaskState::Failed && was_killed(task) && !has_known_reason && !was_stopped_by_worker(task)
 }
 
 /// Returns the fix for a program in a bind mount that the task may not execute.
@@ -582,6 +597,14 @@ mod tests {
     fn a_loop_of_clean_exits_needs_another_restart_condition() {
         let fix = fix_for(TaskState::Complete, "", Some(0));
         assert!(fix.contains("--restart-condition on-failure web`"), "{fix}");
+    }
+
+    #[test]
+    fn only_a_signal_points_to_the_node() {
+        for (code, is_signal) in [(1, false), (137, true), (143, true)] {
+            let fix = fix_for(TaskState::Failed, "task: non-zero exit", Some(code));
+            assert_eq!(fix.contains("earlyoom"), is_signal, "{fix}");
+        }
     }
 
     #[test]
