@@ -15,6 +15,7 @@ mod domains;
 mod error_remedies;
 mod events;
 mod excuses;
+mod expired_secrets;
 mod full_networks;
 mod intact_copies;
 mod lost_hosts;

@@ -53,6 +53,9 @@ pub(crate) const MAINTENANCE_REPORT_LAG: Duration = Duration::from_secs(30);
 /// quiet route.
 pub(crate) const MAINTENANCE_RECOVERY: Duration = Duration::from_secs(90);
 
+/// How long after its expiry a certificate is blamed for new errors. Open connections outlast it.
+pub(crate) const EXPIRY_SUSPECTED: Duration = Duration::from_hours(1);
+
 /// The share of failed requests, in percent, from which a route counts as down.
 pub(crate) const ROUTE_DOWN_PERCENT: u8 = 50;
 /// The same for a route that already has a warning, as a mean of its proxies. A steady rate near the lower limit then gives no second message.

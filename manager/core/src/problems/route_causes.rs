@@ -12,6 +12,7 @@ use super::dependencies::{
     Dependencies, declares, needed_in_stack, removed_dependency, removed_external, servers_in_stack, without_tasks,
 };
 use super::disks;
+use super::expired_secrets::expired_certificate;
 use super::other_changes::{
     change_before, change_besides_restart, job_on_same_files, job_with_lock, replaced_container,
 };
@@ -300,7 +301,8 @@ fn add_guesses(
     leads.push((cause, fix));
 }
 
-/// Returns the causes and the fixes for servers that are down, have a new address or share their name.
+/// Returns the causes and the fixes for servers that are down, have a new address or share their name, and for an
+/// expired certificate at either end.
 fn unreachable_servers(
     check: &Check<'_>,
     service: &Service,
@@ -314,6 +316,8 @@ fn unreachable_servers(
         .or_else(|| readdressed_server(tables, service, dependencies, onset));
     leads.extend(new_address);
     leads.extend(ambiguous_server(tables, service, dependencies, onset));
+    let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
+    leads.extend(services.find_map(|service| expired_certificate(check, service, onset)));
     leads
 }
 

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use shoal_manager_core::Input;
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
     ActorKind, Availability, ConnectFault, ControlRequest, DiskFault, EndpointMode, FailingRoute, HealthReport,
     IpamConfig, Mount, MountKind, NetworkAttachmentSpec, NetworkSpec, NodeId, PathFaults, ProbeFault, ProbeFinding,
-    ReleasePolicy, RestartCondition, Rollback, Rule, ServiceMode, ServiceSpec, UpdateOrder,
+    ReleasePolicy, RestartCondition, Rollback, Rule, SecretOrConfigKind, ServiceMode, ServiceSpec, UpdateOrder,
 };
 
 use super::advice::probed;
@@ -16,6 +17,8 @@ use super::incidents::with_volume;
 use super::{SITE, Swarm, WORKER_SESSION, in_stack, on_worker, service, shop, with_routes, worker};
 use crate::changes::{change, update};
 use crate::host::{SESSION, get, node};
+use crate::secrets::reference;
+use crate::supplied_certificates::put;
 
 pub(super) fn attached(alias: &str, mut spec: ServiceSpec) -> ServiceSpec {
     spec.task.networks = vec![NetworkAttachmentSpec {
@@ -222,6 +225,34 @@ fn a_host_that_answers_no_probe_is_checked_before_its_daemon() {
         swarm.assert_outage("Node two is down");
         let fix = &swarm.announced()[0].problem.fix;
         assert!(fix.starts_with(first_step), "{fix}");
+    }
+}
+
+#[test]
+fn a_certificate_in_a_secret_is_blamed_only_just_after_its_expiry() {
+    for (minutes_left, is_blamed) in [(-120, false), (5, true), (120, false)] {
+        let mut swarm = Swarm::new();
+        let mut params = CertificateParams::default();
+        let expiry = swarm.host.now.0 / 1_000_000_000 + minutes_left * 60;
+        params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(expiry.unsigned_abs());
+        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        put(&mut swarm.host, "client", &certificate.pem()).unwrap();
+        let kind = SecretOrConfigKind::Secret;
+        let id = swarm
+            .host
+            .plane
+            .tables()
+            .secret_or_config_named(kind, "client")
+            .unwrap()
+            .id;
+        let mut spec = with_routes(&[SITE], service("web", 1));
+        spec.task.container.secrets_and_configs = vec![reference(kind, id, "client", "client")];
+        swarm.create(spec);
+        swarm.wait(360);
+        swarm.fail_routes(&[SITE]);
+        swarm.wait(120);
+        let cause = &swarm.announced()[0].problem.cause;
+        assert_eq!(cause.contains("secret client of web expired"), is_blamed, "{cause}");
     }
 }
 
