@@ -47,6 +47,7 @@ pub enum LoggedError {
 
     // The answers of an API or a mail server that it calls
     ApiKey,
+    ApiForbidden,
     ApiQuota,
     ApiFailure,
 

@@ -229,6 +229,15 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (
+        LoggedError::ApiForbidden,
+        &[
+            "httperror 403",
+            "http error 403",
+            "403 client error",
+            "failed with status code 403",
+        ],
+    ),
+    (
         LoggedError::ApiQuota,
         &[
             "httperror 429",
@@ -458,6 +467,10 @@ mod tests {
                 Some(LoggedError::MissingSecret),
             ),
             ("<HTTPError 401: 'Unauthorized'>", Some(LoggedError::ApiKey)),
+            (
+                "urllib.error.HTTPError: HTTP Error 403: Forbidden",
+                Some(LoggedError::ApiForbidden),
+            ),
             (r#""GET /account HTTP/1.1" 401 Unauthorized"#, None),
             (
                 "A server is already running. Check /data/server.pid.",

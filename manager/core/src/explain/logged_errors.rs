@@ -30,6 +30,8 @@ const FOR_SEQUENCE_EXHAUSTED: &str = "change that sequence and its column to big
 const FOR_MISSING_CODE: &str = "add the missing module or library to the image, or check the mount that should have it";
 const FOR_API_KEY: &str =
     "get a valid key from that provider, put it in the service's secret or variable, and deploy it";
+const FOR_API_FORBIDDEN: &str = "at that server's provider, check the key's permissions, and that any list of allowed \
+    addresses has the public address of each node";
 const FOR_API_QUOTA: &str = "raise the quota at that provider, or call it less often";
 const FOR_API_FAILURE: &str = "repair the server that the log names, or look at its provider's status page";
 const FOR_REFUSED_VALUE: &str = "correct the rows, the column or the constraint that the log names, or \
@@ -94,6 +96,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::MissingSecret => "that a file in /run/secrets does not exist",
         LoggedError::PidFile => "that it finds the PID file of another run, which a killed program leaves behind",
         LoggedError::ApiKey => "that a server which it calls rejects its API key or password",
+        LoggedError::ApiForbidden => "that a server which it calls refuses its requests with status 403",
         LoggedError::ApiQuota => "that an API which it calls refuses further requests with status 429",
         LoggedError::ApiFailure => "that a server which it calls answers with a 5xx status",
         LoggedError::RefusedValue => "that the database refuses a value, because of a constraint or the column's type",
@@ -187,6 +190,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::SequenceExhausted => FOR_SEQUENCE_EXHAUSTED.to_owned(),
         LoggedError::MissingCode => FOR_MISSING_CODE.to_owned(),
         LoggedError::ApiKey => FOR_API_KEY.to_owned(),
+        LoggedError::ApiForbidden => FOR_API_FORBIDDEN.to_owned(),
         LoggedError::ApiQuota => FOR_API_QUOTA.to_owned(),
         LoggedError::ApiFailure => FOR_API_FAILURE.to_owned(),
         LoggedError::RefusedValue => FOR_REFUSED_VALUE.to_owned(),
