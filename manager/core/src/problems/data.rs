@@ -41,6 +41,11 @@ const NOT_FOUND: &str = "404 Not Found";
 const CHECK_LOCATION: &str = "The storage may have moved, or may redirect its requests. If so, give its new address to \
     shoal backup enable, or put it in the service's label shoal.backup.to.";
 
+const UNKNOWN_HOST: &str = "no such host";
+
+const CHECK_NAME: &str =
+    "The storage's name does not resolve. Restore its DNS record, or repair the node's name servers.";
+
 const FREE_NEW_LOCATION: &str = "Retention removes nothing in a newly set location until a backup has succeeded there. \
     Enlarge the storage, or remove backups that you no longer need with restic forget --prune.";
 
@@ -534,6 +539,8 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
             "Add that program to the image, or correct the label, and deploy the service.".to_owned(),
             "Then",
         )
+    } else if failure == Some(BackupFailure::Storage) && cause.contains(UNKNOWN_HOST) {
+        (CHECK_NAME.to_owned(), "Then")
     } else if failure == Some(BackupFailure::Storage) && cause.contains(NOT_FOUND) {
         (format!("{CHECK_LOCATION} {CHECK_STORAGE}"), "Remove the cause, then")
     } else if failure == Some(BackupFailure::Storage) {

@@ -76,13 +76,23 @@ fn a_full_storage_without_a_successful_backup_is_not_left_to_retention() {
 }
 
 #[test]
-fn a_storage_that_answers_404_may_have_moved() {
-    let mut swarm = with_default_backups();
-    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
-    let error = "restic failed (exit status: 1): server response unexpected: 404 Not Found (404)";
-    end_jobs(&mut swarm, Err(error.to_owned()));
-    let fix = &swarm.records(false)[0].problem.fix;
-    assert!(fix.starts_with("The storage may have moved"), "{fix}");
+fn a_storage_that_is_not_found_may_have_moved_or_lost_its_name() {
+    for (error, advice) in [
+        (
+            "server response unexpected: 404 Not Found (404)",
+            "The storage may have moved",
+        ),
+        (
+            "dial tcp: lookup backups: no such host",
+            "The storage's name does not resolve",
+        ),
+    ] {
+        let mut swarm = with_default_backups();
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+        end_jobs(&mut swarm, Err(format!("restic failed (exit status: 1): {error}")));
+        let fix = &swarm.records(false)[0].problem.fix;
+        assert!(fix.starts_with(advice), "{fix}");
+    }
 }
 
 fn report_jobs(swarm: &mut Swarm, result: Result<DataJobSuccess, String>) {
