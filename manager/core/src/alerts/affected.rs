@@ -88,6 +88,9 @@ fn sites(tables: &Tables, subject: &ProblemSubject, root_cause: Rule) -> Vec<Pro
         }
         // The route's own problem is recorded later than the service's. Only a name can tie a site to another stack.
         let is_needed = !is_in_stack || depends_on(tables, &site.spec, name);
+        if !is_needed && depends_on(tables, &service.spec, &site.spec.name) {
+            continue;
+        }
         // The tasks of a node without heartbeats may still serve, which only the probe can tell.
         let must_fail = is_needed && root_cause != Rule::NodeDown;
         for route in spec.to_tasks() {
@@ -111,10 +114,10 @@ fn site_subject(route: &Route, stack: Option<&str>) -> ProblemSubject {
     }
 }
 
-/// Returns whether the site declares a dependency on the service, directly or through others.
-fn depends_on(tables: &Tables, site: &ServiceSpec, service: &str) -> bool {
+/// Returns whether the client declares a dependency on the service, directly or through others.
+fn depends_on(tables: &Tables, client: &ServiceSpec, service: &str) -> bool {
     let mut seen = BTreeSet::new();
-    let mut unvisited = vec![site];
+    let mut unvisited = vec![client];
     while let Some(spec) = unvisited.pop() {
         for (name, _) in spec.dependencies().unwrap_or_default() {
             if name == service {

@@ -9,8 +9,8 @@ use shoal_manager_core::{Input, explain};
 use shoal_proto::model::{
     ActorKind, AlertChannelSpec, AlertRequest, ControlRequest, FailingRoute, HealthReport, HostPause, Id, Mount,
     MountKind, NodePressure, PathFaults, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget,
-    RestartCondition, RevisionId, Rule, Sensitive, ServiceMode, ServiceSpec, Severity, StackSpecs, TaskReport,
-    TaskState, TaskStatus, VolumeReport, Workload, container_id, short_container_id,
+    RestartCondition, RevisionId, Rule, Sensitive, ServiceMode, ServiceSpec, Severity, SilenceScope, StackSpecs,
+    TaskReport, TaskState, TaskStatus, VolumeReport, Workload, container_id, short_container_id,
 };
 
 use super::advice::{edit_web, probed};
@@ -479,8 +479,8 @@ fn a_failing_worker_does_not_hide_the_outage_of_its_site() {
     assert_eq!(names, [SITE, "shop_worker"]);
 }
 
-#[test]
-fn a_worker_that_fails_just_after_its_site_is_listed_under_it() {
+/// Returns a swarm with a working site, and a worker that depends on it.
+fn site_and_worker() -> Swarm {
     let mut swarm = Swarm::new();
     swarm.create(probed(in_stack("shop", "web", service("web", 1))));
     swarm.create(labelled(
@@ -489,6 +489,34 @@ fn a_worker_that_fails_just_after_its_site_is_listed_under_it() {
         in_stack("shop", "worker", service("worker", 1)),
     ));
     swarm.wait(600);
+    swarm
+}
+
+#[test]
+fn a_silenced_site_neither_stands_for_its_worker_nor_is_affected_by_it() {
+    let mut swarm = site_and_worker();
+    let request = Box::new(AlertRequest::AddSilence {
+        scope: SilenceScope {
+            service: "shop_web".to_owned(),
+            ..SilenceScope::default()
+        },
+        duration: Duration::from_hours(1),
+        comment: "work".to_owned(),
+    });
+    swarm.host.request(ControlRequest::Alert { request }).unwrap();
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(100);
+    swarm.crashing_image = Some("worker");
+    swarm.wait(300);
+    let views = swarm.list(ActorKind::Host, None);
+    let worker = views.iter().find(|view| view.problem.rule == Rule::CrashLoop).unwrap();
+    assert_eq!(worker.problem.caused_by, None);
+    assert!(worker.affected.is_empty(), "{worker:#?}");
+}
+
+#[test]
+fn a_worker_that_fails_just_after_its_site_is_listed_under_it() {
+    let mut swarm = site_and_worker();
     swarm.fail_routes(&[SITE]);
     swarm.wait(100);
     swarm.crashing_image = Some("worker");
