@@ -10,8 +10,8 @@ use super::retention_rules::keeps_fewer;
 use crate::labels::backups::{BackupSettings, MANUAL, Settings, StandbySettings, bind_source, without_adjustments};
 use crate::store::Tables;
 use crate::store::mounts::local_mounts;
-use crate::volumes::backed_up::{BackedUpSlot, backup_records_of};
 use crate::volumes::default_backups::{is_left_out, obstacle, with_default};
+use crate::volumes::groups::Group;
 
 /// Returns the warnings about the backups and the standby copy that a spec asks for.
 #[must_use]
@@ -92,29 +92,36 @@ pub(crate) fn for_ended_backups(tables: &Tables, before: &ServiceSpec, after: &S
     (has_backups(before) && !has_backups(after)).then(|| remedy(before, after))
 }
 
-/// Returns what the change takes from copies that otherwise go on, or from the standby copy, and the remedy. No rule
-/// would notice these losses afterwards.
-pub(crate) fn weaker_copies(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Option<(String, String)> {
+/// Returns what the change takes from the standby copy, or from backups that otherwise go on. No rule would notice these
+/// losses afterwards.
+pub(crate) fn weaker_copies(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     if before.labels == after.labels {
-        return None;
+        return Vec::new();
     }
-    let settings = |spec: &ServiceSpec| Settings::from_labels(&without_adjustments(&effective(tables, spec).labels));
-    let old = settings(before).ok()?;
-    let new = settings(after).ok()?;
+    let settings = |spec: &ServiceSpec| {
+        Settings::from_labels(&without_adjustments(&effective(tables, spec).labels)).unwrap_or_default()
+    };
+    let old = settings(before);
+    let new = settings(after);
     let mut losses = Vec::new();
-    // The label may have moved to another member of the group.
-    let has_other_standby = backup_records_of(tables, &after.name, 1)
-        .into_iter()
-        .any(|record| record.service != after.name && BackedUpSlot::new(tables, record).settings.standby.is_some());
-    if let Some(standby) = old.standby
-        && !has_other_standby
-    {
-        losses.extend(ended_standby(standby, new.standby));
+    if let Some(standby) = old.standby {
+        // The label may have moved to another member of the group.
+        let of_group = || {
+            Group::of(tables, &after.name)?
+                .services()
+                .find_map(|member| settings(&member.spec).standby)
+        };
+        losses.extend(ended_standby(standby, new.standby.or_else(of_group)));
     }
-    if let (Some(old), Some(new)) = (&old.backup, &new.backup) {
-        losses.extend(ended_steps(old, new));
+    if let (Some(old_backup), Some(new_backup)) = (&old.backup, &new.backup) {
+        losses.extend(ended_verification(old_backup, new_backup));
+        let old_commands = old.command.iter().chain(&old_backup.command).count();
+        let new_commands = new.command.iter().chain(&new_backup.command).count();
+        if new_commands < old_commands {
+            losses.push("removes a command that ran before its backups".to_owned());
+        }
     }
-    (!losses.is_empty()).then(|| (losses.join(", and "), remedy(before, after)))
+    losses
 }
 
 /// Returns the old and the new rules of retention, if the next scheduled backup may remove what the old ones have kept.
@@ -228,22 +235,19 @@ fn weaker_backups(old: &BackupSettings, new: Option<&BackupSettings>) -> Vec<Str
     if old.schedule.is_some() && new.schedule.is_none() {
         losses.push("ends its scheduled backups".to_owned());
     }
-    losses.extend(ended_steps(old, new));
+    losses.extend(ended_verification(old, new));
+    if old.command.is_some() && new.command.is_none() {
+        losses.push(format!("no longer runs {BACKUP_COMMAND} before its backups"));
+    }
     if old.schedule.is_some() && keeps_fewer(old, new) {
         losses.push(format!("keeps fewer backups (see the label {BACKUP_KEEP})"));
     }
     losses
 }
 
-fn ended_steps(old: &BackupSettings, new: &BackupSettings) -> Vec<String> {
-    let mut losses = Vec::new();
-    if old.verify_schedule.is_some() && new.verify_schedule.is_none() {
-        losses.push("ends the scheduled verification of its backups".to_owned());
-    }
-    if old.command.is_some() && new.command.is_none() {
-        losses.push(format!("no longer runs {BACKUP_COMMAND} before its backups"));
-    }
-    losses
+fn ended_verification(old: &BackupSettings, new: &BackupSettings) -> Option<String> {
+    let has_ended = old.verify_schedule.is_some() && new.verify_schedule.is_none();
+    has_ended.then(|| "ends the scheduled verification of its backups".to_owned())
 }
 
 fn weaker_standby(old: StandbySettings, new: Option<StandbySettings>) -> Vec<String> {

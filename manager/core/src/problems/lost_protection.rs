@@ -1,6 +1,7 @@
 //! Describes, as events, changes that are often mistakes and that no rule would notice afterwards: the removal of a
-//! probed site, the end of backups, a standby copy or a job's schedule, a shorter retention, a release that takes a volume or a
-//! probed path away, and a rollback that takes a guard away. [`refused_visitors`] has those that keep visitors out.
+//! probed site, the end of backups, a standby copy or a job's schedule, a shorter retention, a release that takes a
+//! volume or a probed path away, and a rollback that takes a guard away. [`refused_visitors`] has those that keep
+//! visitors out.
 //!
 //! Their commands print a warning at most, which a script hides. Each may be intended, so it gives one message
 //! and no open problem.
@@ -68,6 +69,7 @@ pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now:
     if let Some(earlier) = replaced_spec(before, after) {
         warnings.extend(refused_visitors::of_routes(tables, earlier, after, now));
         warnings.extend(of_data_directory(earlier, after, now));
+        warnings.extend(of_weaker_copies(tables, earlier, after, now));
     }
     warnings
 }
@@ -126,6 +128,7 @@ pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timest
             warnings.extend(refused_visitors::of_routes(tables, before, service, now));
             warnings.extend(of_paths(tables, revision, before, service, now));
             warnings.extend(of_backups_or_schedule(tables, before, service, now));
+            warnings.extend(of_weaker_copies(tables, before, service, now));
         }
     }
     warnings
@@ -261,6 +264,18 @@ fn is_repair(
     before_mistake.is_some_and(|good| !is_loss(good, present))
 }
 
+fn of_weaker_copies(tables: &Tables, before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
+    let losses = weaker_copies(tables, before, &service.spec);
+    if losses.is_empty() {
+        return None;
+    }
+    let title = format!("The data of service {} is now less protected", service.spec.name);
+    let cause = format!("A change of its labels {}.", losses.join(", and "));
+    let fix = "If that was a mistake, add the labels again; a stack file needs them under deploy.labels. Then check \
+               `shoal backup status`.";
+    Some(release_warning(service, now, &title, &cause, fix))
+}
+
 fn of_backups_or_schedule(tables: &Tables, before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
     let after = &service.spec;
     let name = &after.name;
@@ -277,18 +292,12 @@ fn of_backups_or_schedule(tables: &Tables, before: &ServiceSpec, service: &Servi
         let fix = format!("If that was a mistake, undo the change of the label {BACKUP_KEEP} before that backup.");
         return Some(release_warning(service, now, &title, &cause, &fix));
     }
-    if let Some((losses, remedy)) = weaker_copies(tables, before, after) {
-        let title = format!("The data of service {name} is now less protected");
-        let cause = format!("A change of its labels {losses}.");
-        let fix = format!("If that was a mistake, {remedy}. Then check `shoal backup status`.");
-        return Some(release_warning(service, now, &title, &cause, &fix));
-    }
     if after.labels.contains_key(SCHEDULE) && is_scaled_to_zero(after) && !is_scaled_to_zero(before) {
         let title = format!("Job {name} no longer runs");
         let cause = "It was scaled to 0, so its scheduled runs are skipped.";
         let fix = format!(
-            "To let it run again, {}. A running task continues, without retries; `shoal service update --label-add {STOPPED}=true \
-             {name}` ends it.",
+            "To let it run again, {}. A running task continues, without retries; `shoal service update --label-add \
+             {STOPPED}=true {name}` ends it.",
             one_replica(after)
         );
         return Some(release_warning(service, now, &title, cause, &fix));

@@ -318,7 +318,7 @@ fn replicas_take_turns_if_their_backups_outlast_the_schedule() {
 fn the_end_of_a_standby_copy_or_of_a_backup_s_command_is_announced() {
     for (label, value, loss) in [
         ("standby", "1m", "ends its standby copy"),
-        ("backup.command", "pg_dumpall", "no longer runs shoal.backup.command"),
+        ("backup.command", "pg_dumpall", "removes a command"),
     ] {
         let mut swarm = with_default_backups();
         let plain = swarm.host.plane.tables().service_named("shop_db").unwrap().spec.clone();
@@ -335,6 +335,21 @@ fn the_end_of_a_standby_copy_or_of_a_backup_s_command_is_announced() {
         let causes = warnings(&swarm);
         assert!(causes.len() == 1 && causes[0].contains(loss), "{causes:?}");
     }
+}
+
+#[test]
+fn a_shorter_retention_does_not_hide_the_end_of_a_standby_copy() {
+    let mut swarm = with_default_backups();
+    let plain = swarm.host.plane.tables().service_named("shop_db").unwrap().spec.clone();
+    swarm.release(labelled("standby", "1m", plain.clone()), false);
+    swarm.wait(20);
+    swarm.release(labelled("backup.keep", "2", plain), false);
+    swarm.wait(20);
+    let events = format!("{:?}", swarm.records(true));
+    assert!(
+        events.contains("keeps fewer backups") && events.contains("ends its standby copy"),
+        "{events}"
+    );
 }
 
 #[test]
