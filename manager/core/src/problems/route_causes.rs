@@ -9,7 +9,8 @@ use shoal_syntax::label::ROUTE_TIMEOUT;
 
 use super::check::{AVAILABILITY, Check, Observations, Suspect, family, sentence};
 use super::dependencies::{
-    Dependencies, declares, needed_in_stack, removed_dependency, removed_external, servers_in_stack, without_tasks,
+    Dependencies, declares, names_host, needed_in_stack, removed_dependency, removed_external, servers_in_stack,
+    without_tasks,
 };
 use super::disks;
 use super::expired_secrets::expired_certificate;
@@ -622,7 +623,9 @@ fn down_in_stack<'a>(tables: &'a Tables, service: &Service, now: Timestamp) -> O
         if is_down && subject.stack.as_deref() == Some(stack) && subject.service != service.spec.name {
             // A record stays open for some minutes after the recovery.
             let other = tables.service_named(&subject.service);
-            if other.is_some_and(|other| !declares(other, service) && !Slots::of(tables, other, now).has_steady_task) {
+            // A worker that depends on the site is no server of it, unless the site's settings name it.
+            let is_only_client = |other: &Service| declares(other, service) && !names_host(&service.spec, &other.spec);
+            if other.is_some_and(|other| !is_only_client(other) && !Slots::of(tables, other, now).has_steady_task) {
                 return Some(&record.problem);
             }
         }
