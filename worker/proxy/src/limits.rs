@@ -113,6 +113,10 @@ pub(crate) const LOG_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 /// The same for any request whose task answers nobody. Programs often have timeouts of a few seconds.
 pub(crate) const ABANDONED_IN_SILENCE_AFTER: Duration = Duration::from_millis(1_500);
+
+/// The largest body of a form whose visitor waits for the task, and not for the upload. It takes about two seconds on a
+/// slow mobile link.
+pub(crate) const FORM_BYTES_MAX: u64 = 64 << 10;
 /// That silence must begin this long before the request, because a long poll follows a page or another poll's answer.
 pub(crate) const SILENCE_BEFORE_REQUEST: Duration = Duration::from_secs(10);
 /// A route whose `timeout` is at least this long expects requests that wait for events.

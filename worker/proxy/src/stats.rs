@@ -7,14 +7,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use hyper::header::ACCEPT;
+use hyper::header::{ACCEPT, CONTENT_LENGTH, TRANSFER_ENCODING};
 use hyper::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::ConnectFault;
 
 use crate::limits::{
-    ABANDONED_AFTER, ABANDONED_IN_SILENCE_AFTER, LATENCY_BOUNDS_MS, LONG_POLL_TIMEOUT, RECENT_REQUESTS, RECENT_TIME,
-    SILENCE_BEFORE_REQUEST,
+    ABANDONED_AFTER, ABANDONED_IN_SILENCE_AFTER, FORM_BYTES_MAX, LATENCY_BOUNDS_MS, LONG_POLL_TIMEOUT, RECENT_REQUESTS,
+    RECENT_TIME, SILENCE_BEFORE_REQUEST,
 };
 use crate::lock;
 use crate::served_pages::{PageId, ServedPages};
@@ -147,7 +147,7 @@ impl Counters {
 /// How soon a client expects the response's headers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Patience {
-    /// A browser loads a page.
+    /// A browser loads a page, or submits a form without a large file.
     Short,
     /// The request may be a long poll or an upload.
     Unknown,
@@ -163,13 +163,24 @@ impl Patience {
                 .get(ACCEPT)
                 .is_some_and(|types| types.as_bytes().starts_with(media_type.as_bytes()))
         };
-        if *method == Method::GET && prefers("text/html") {
+        let is_form = *method == Method::POST && has_small_body(headers);
+        if (*method == Method::GET || is_form) && prefers("text/html") {
             Self::Short
         } else if prefers("text/event-stream") || timeout.is_some_and(|timeout| timeout >= LONG_POLL_TIMEOUT) {
             Self::Unlimited
         } else {
             Self::Unknown
         }
+    }
+}
+
+fn has_small_body(headers: &HeaderMap) -> bool {
+    match headers.get(CONTENT_LENGTH) {
+        Some(length) => {
+            let bytes = length.to_str().ok().and_then(|text| text.parse::<u64>().ok());
+            bytes.is_some_and(|bytes| bytes <= FORM_BYTES_MAX)
+        }
+        None => !headers.contains_key(TRANSFER_ENCODING),
     }
 }
 
@@ -247,6 +258,20 @@ pub(crate) fn micros(time: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_form_is_as_urgent_as_a_page_unless_it_is_an_upload() {
+        for (accept, length, patience) in [
+            ("text/html,*/*", "120", Patience::Short),
+            ("text/html,*/*", "5000000", Patience::Unknown),
+            ("application/json", "120", Patience::Unknown),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(ACCEPT, accept.parse().unwrap());
+            headers.insert(CONTENT_LENGTH, length.parse().unwrap());
+            assert_eq!(Patience::of(&Method::POST, &headers, None), patience, "{headers:?}");
+        }
+    }
 
     #[test]
     fn a_client_that_leaves_counts_only_after_a_long_wait() {
