@@ -67,7 +67,7 @@ pub(super) fn logged_cause(
     {
         cause += &format!(" Service {holder} has most of the connections to {server}.");
         format!(
-            "close them with {}; then make it reuse its connections or give it a smaller pool, or raise the \
+            "close those connections with {}; then make it reuse its connections or give it a smaller pool, or raise the \
              database's limit; if the errors return, another client may leak, which the column client_addr of \
              PostgreSQL's pg_stat_activity shows",
             restart_command(holder)

@@ -214,8 +214,9 @@ fn for_slow_server(server: &Service, port: u16) -> String {
     let query = "select pid, pg_blocking_pids(pid), state, wait_event, query from pg_stat_activity";
     format!(
         "List its queries with `shoal service exec {name} sh -c 'psql -U ${{POSTGRES_USER:-postgres}} postgres -c \
-         \"{query}\"'`. Give a slow query an index. To end a session that blocks others, run that command with select \
-         pg_terminate_backend(PID). Sessions with the wait event SyncRep need a standby server: bring it back, or run \
+         \"{query}\"'`. If it has too many clients for that, restart it first. Give a slow query an index. To end a \
+         session that blocks others, run that command with select pg_terminate_backend(PID). The PID 0 stands for a \
+         transaction in pg_prepared_xacts, which only ROLLBACK PREPARED or COMMIT PREPARED ends. Sessions with the wait event SyncRep need a standby server: bring it back, or run \
          alter system reset synchronous_standby_names, and then select pg_reload_conf(). {network} \
          If the database hangs, restart it with {restart}."
     )
