@@ -41,6 +41,12 @@ const NOT_FOUND: &str = "404 Not Found";
 const CHECK_LOCATION: &str = "The storage may have moved, or may redirect its requests. If so, give its new address to \
     shoal backup enable, or put it in the service's label shoal.backup.to.";
 
+/// The error of restic's JSON decoder for HTML.
+const WEB_PAGE: &str = "invalid character '<'";
+
+const REMOVE_SIGN_IN: &str = "The storage's address answers with a web page instead of a repository. Let the nodes past \
+    any sign-in page in front of it, or correct the address.";
+
 const UNKNOWN_HOST: &str = "no such host";
 
 const CHECK_NAME: &str =
@@ -539,6 +545,8 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
             "Add that program to the image, or correct the label, and deploy the service.".to_owned(),
             "Then",
         )
+    } else if cause.contains(WEB_PAGE) {
+        (REMOVE_SIGN_IN.to_owned(), "Then")
     } else if failure == Some(BackupFailure::Storage) && cause.contains(UNKNOWN_HOST) {
         (CHECK_NAME.to_owned(), "Then")
     } else if failure == Some(BackupFailure::Storage) && cause.contains(NOT_FOUND) {

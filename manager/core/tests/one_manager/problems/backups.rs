@@ -79,6 +79,10 @@ fn a_full_storage_without_a_successful_backup_is_not_left_to_retention() {
 fn a_storage_that_is_not_found_may_have_moved_or_lost_its_name() {
     for (error, advice) in [
         (
+            "Decode: invalid character '<'",
+            "The storage's address answers with a web page",
+        ),
+        (
             "server response unexpected: 404 Not Found (404)",
             "The storage may have moved",
         ),
