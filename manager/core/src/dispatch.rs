@@ -195,11 +195,6 @@ impl Dispatcher {
         }
     }
 
-    /// Returns the nodes that their peers cannot reach.
-    pub(crate) fn suspects(&self) -> impl Iterator<Item = NodeId> {
-        self.suspects.iter().copied()
-    }
-
     /// Returns whether the node's peers cannot reach it.
     pub(crate) fn is_suspect(&self, node: NodeId) -> bool {
         self.suspects.contains(&node)

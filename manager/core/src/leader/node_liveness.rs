@@ -115,10 +115,14 @@ impl LeaderState {
 
     /// Returns whether the node's peers agree that its kernel does not answer, and at least one of them has had no
     /// answer for `duration`.
-    pub(super) fn is_host_silent(&self, node: NodeId, duration: Duration) -> bool {
-        let tables = self.pending_state.tables();
-        let silent_since = || self.fault_reports.kernel_silent_since(tables, node);
-        self.dispatcher.is_suspect(node) && silent_since().is_some_and(|since| self.now.since(since) >= duration)
+    fn is_host_silent(&self, node: NodeId, duration: Duration) -> bool {
+        if !self.dispatcher.is_suspect(node) {
+            return false;
+        }
+        let silent_since = self
+            .fault_reports
+            .kernel_silent_since(self.pending_state.tables(), node);
+        silent_since.is_some_and(|since| self.now.since(since) >= duration)
     }
 }
 

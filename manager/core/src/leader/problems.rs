@@ -10,7 +10,7 @@ use shoal_proto::model::{Availability, HealthReport, Node, NodeId, NodeState};
 
 use super::{LeaderState, LeadershipLost, sanitize};
 use crate::dry_run::{Budget, FailureAnalysis};
-use crate::limits::{DRY_RUN_TIMEOUT, HOST_SILENCE, PROBLEM_WORK_PER_TICK, SURVIVAL_TASKS_MAX};
+use crate::limits::{DRY_RUN_TIMEOUT, PROBLEM_WORK_PER_TICK, SURVIVAL_TASKS_MAX};
 use crate::plan::Plan;
 use crate::raft::RaftNode;
 use crate::reconcile::membership::MembersView;
@@ -53,9 +53,8 @@ impl LeaderState {
         if std::mem::take(&mut self.problems_due) {
             maintenance::labels::reconcile(&mut self.pending_state, &mut self.random);
             self.analyze_survival(members);
-            let suspects = self.dispatcher.suspects();
-            let silent = suspects.filter(|node| self.is_host_silent(*node, HOST_SILENCE));
-            self.problems.on_silent_hosts(silent.collect());
+            let silent = self.fault_reports.silent_hosts(self.pending_state.tables());
+            self.problems.on_silent_hosts(silent);
             steps.extend(
                 self.problems
                     .advance(self.pending_state.tables(), members, &mut self.random, self.now),

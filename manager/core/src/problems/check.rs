@@ -134,7 +134,7 @@ pub(super) struct Observations {
     pub(super) voters: usize,
     /// Since when each voter has been unreachable.
     pub(super) unreachable: BTreeMap<NodeId, Timestamp>,
-    /// The nodes whose kernels do not answer their peers' probes.
+    /// The nodes whose kernels do not answer most of their peers' probes.
     pub(super) silent_hosts: BTreeSet<NodeId>,
     /// The services that would lack tasks after the loss of a node, with that node's name. `None` until it is analyzed.
     pub(super) fragile: Option<BTreeMap<ServiceId, String>>,

@@ -91,6 +91,25 @@ impl FaultReports {
             .collect()
     }
 
+    /// Returns the nodes that more than half of the ready ones cannot reach. Fewer reports may only show a blocked path.
+    #[must_use]
+    pub fn silent_hosts(&self, tables: &Tables) -> BTreeSet<NodeId> {
+        let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for node in self.by_node.values().flat_map(|report| report.unreachable_since.keys()) {
+            *counts.entry(*node).or_default() += 1;
+        }
+        if counts.is_empty() {
+            return BTreeSet::new();
+        }
+        let ready = tables
+            .nodes()
+            .filter(|node| node.status.state == NodeState::Ready)
+            .count();
+        let daemons_away = self.daemons_away();
+        counts.retain(|node, count| *count * 2 > ready && !daemons_away.contains(node));
+        counts.into_keys().collect()
+    }
+
     /// Returns the nodes whose kernel answers some worker while their daemon does not.
     #[must_use]
     pub fn daemons_away(&self) -> BTreeSet<NodeId> {
@@ -305,6 +324,16 @@ mod tests {
             .status_messages(tables, Timestamp(1) + Duration::from_secs(seconds))
             .into_iter()
             .collect()
+    }
+
+    #[test]
+    fn one_of_two_nodes_does_not_make_a_host_silent() {
+        let tables = tables(3);
+        let mut reports = FaultReports::default();
+        reports.set(node(0), faults(&[2], &[]), Timestamp(1));
+        assert!(reports.silent_hosts(&tables).is_empty());
+        reports.set(node(1), faults(&[2], &[]), Timestamp(1));
+        assert_eq!(reports.silent_hosts(&tables), [node(2)].into());
     }
 
     #[test]
