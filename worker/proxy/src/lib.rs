@@ -35,6 +35,7 @@ mod probe;
 mod probe_url;
 mod probe_verdict;
 mod prober;
+mod prompt_paths;
 mod proxy_protocol;
 mod rate_limit;
 mod request;

@@ -113,6 +113,11 @@ pub(crate) const LOG_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 /// The same for any request whose task answers nobody. Programs often have timeouts of a few seconds.
 pub(crate) const ABANDONED_IN_SILENCE_AFTER: Duration = Duration::from_millis(1_500);
+/// A path that used to answer scripts promptly hangs once this many of its requests in a row have been given up after
+/// [`ABANDONED_IN_SILENCE_AFTER`].
+pub(crate) const ABANDONED_IN_A_ROW: u32 = 3;
+/// The paths that are remembered for each route, to notice when they begin to hang. Each takes about 80 bytes.
+pub(crate) const PROMPT_PATHS_MAX: u64 = 64;
 
 /// The largest body of a form whose visitor waits for the task, and not for the upload. It takes about two seconds on a
 /// slow mobile link.
@@ -213,7 +218,7 @@ pub(crate) const ROUTE_PROBE_FINDINGS_MAX: usize = 1000;
 
 /// The pages that are remembered for each host name, to notice when they begin to give 404. Each takes about 100 bytes.
 pub(crate) const SERVED_PAGES_MAX: u64 = 128;
-/// How long after its last request a page cannot be displaced by another.
+/// How long after its last request a page or a path cannot be displaced by another.
 pub(crate) const PAGE_KEPT_FOR: Duration = Duration::from_mins(10);
 /// A 404 counts only if the page has not been served for this long. A private page gives 404 to some visitors.
 pub(crate) const PAGE_LOST_AFTER: Duration = Duration::from_secs(20);

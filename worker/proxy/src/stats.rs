@@ -17,6 +17,7 @@ use crate::limits::{
     RECENT_TIME, SILENCE_BEFORE_REQUEST,
 };
 use crate::lock;
+use crate::prompt_paths::{PathId, PromptPaths};
 use crate::served_pages::{PageId, ServedPages};
 
 /// The status that nginx logs if a client leaves before the response.
@@ -69,6 +70,8 @@ pub(crate) struct Counters {
     pub(crate) connect_fault: Mutex<Option<ConnectFault>>,
     /// When the latest requests ended, and whether they failed.
     latest: Mutex<VecDeque<(Instant, bool)>>,
+    /// It stays empty in a task's counters.
+    prompt_paths: Mutex<PromptPaths>,
 }
 
 impl Counters {
@@ -149,7 +152,9 @@ impl Counters {
 pub(crate) enum Patience {
     /// A browser loads a page, or submits a form without a large file.
     Short,
-    /// The request may be a long poll or an upload.
+    /// A script calls an API. The earlier answers of its path show whether it is a long poll.
+    AsBefore,
+    /// The request may be an upload, or a long poll of an unknown client.
     Unknown,
     /// The request waits for events, so its client may leave at any time.
     Unlimited,
@@ -164,10 +169,15 @@ impl Patience {
                 .is_some_and(|types| types.as_bytes().starts_with(media_type.as_bytes()))
         };
         let is_form = *method == Method::POST && has_small_body(headers);
+        // Browsers mark the requests of `fetch` and `XMLHttpRequest` in this way.
+        let is_fetch = headers.get("sec-fetch-dest").is_some_and(|value| value == "empty");
+        let is_call = !method.is_safe() || is_fetch || prefers("application/json");
         if (*method == Method::GET || is_form) && prefers("text/html") {
             Self::Short
         } else if prefers("text/event-stream") || timeout.is_some_and(|timeout| timeout >= LONG_POLL_TIMEOUT) {
             Self::Unlimited
+        } else if is_call && has_small_body(headers) {
+            Self::AsBefore
         } else {
             Self::Unknown
         }
@@ -216,9 +226,19 @@ impl Record {
         let is_silent = time >= ABANDONED_IN_SILENCE_AFTER && !counters.has_answered_around(self.start);
         match self.patience {
             Patience::Short => is_silent || time >= ABANDONED_AFTER,
+            Patience::AsBefore => is_silent || self.has_hanging_path(time),
             Patience::Unknown => is_silent,
             Patience::Unlimited => false,
         }
+    }
+
+    /// Records that the client left after `time`, and returns whether the request's path has stopped answering.
+    fn has_hanging_path(&self, time: Duration) -> bool {
+        let Some(route) = &self.route else { return false };
+        if time < ABANDONED_IN_SILENCE_AFTER {
+            return false;
+        }
+        lock(&route.prompt_paths).add_abandoned(PathId::new(&self.method, &self.url), self.start + time)
     }
 
     /// Counts a request that took `time`, for its route and its task.
@@ -238,6 +258,12 @@ impl Record {
             for counters in self.counters() {
                 counters.add_recent(self.start + time, status.is_server_error());
             }
+        }
+        if is_answer_of_task
+            && self.patience == Patience::AsBefore
+            && let Some(route) = &self.route
+        {
+            lock(&route.prompt_paths).add_answer(PathId::new(&self.method, &self.url), time, self.start + time);
         }
         if is_answer_of_task
             && let Some(route) = &self.route
@@ -264,7 +290,8 @@ mod tests {
         for (accept, length, patience) in [
             ("text/html,*/*", "120", Patience::Short),
             ("text/html,*/*", "5000000", Patience::Unknown),
-            ("application/json", "120", Patience::Unknown),
+            ("application/json", "120", Patience::AsBefore),
+            ("application/json", "5000000", Patience::Unknown),
         ] {
             let mut headers = HeaderMap::new();
             headers.insert(ACCEPT, accept.parse().unwrap());
@@ -310,6 +337,32 @@ mod tests {
             assert_eq!(route.read().unwrap().abandoned > before, has_failed, "{record:?}");
         }
         assert_eq!(route.read().unwrap().recent_errors, 2);
+    }
+
+    #[test]
+    fn a_script_s_orders_count_when_they_hang_while_other_paths_answer() {
+        let route = Counters::new("web", "https://a.test".to_owned());
+        let task = Counters::new("web", "task".to_owned());
+        let post = |path: &str| Record {
+            start: Instant::now(),
+            client: IpAddr::from([192, 0, 2, 1]),
+            method: Method::POST,
+            url: format!("https://a.test{path}"),
+            page: None,
+            is_own_script: false,
+            patience: Patience::of(&Method::POST, &HeaderMap::new(), None),
+            route: Some(route.clone()),
+            task: Some(task.clone()),
+            failed: Vec::new(),
+        };
+        let left = StatusCode::from_u16(CLIENT_LEFT).unwrap();
+        post("/order").count(StatusCode::CREATED, Duration::from_millis(5));
+        for _ in 0..5 {
+            post("/cart").count(StatusCode::OK, Duration::from_millis(5));
+            post("/order").count(left, Duration::from_secs(5));
+            post("/poll").count(left, Duration::from_secs(30));
+        }
+        assert_eq!(route.read().unwrap().abandoned, 3);
     }
 
     #[test]
