@@ -180,6 +180,10 @@ impl Tracker {
     /// Takes the result of a subject's evaluation.
     pub(super) fn update(&mut self, subject: &Subject, mut check: Check<'_>) {
         let mut found_families = Vec::new();
+        // A failed release can explain another finding of the same evaluation, so it must be known first.
+        check
+            .findings
+            .sort_by_key(|finding| finding.problem.rule != Rule::ReleaseFailed);
         for finding in std::mem::take(&mut check.findings) {
             let key = Key::new(subject.clone(), finding.problem.rule);
             if !found_families.contains(&key.family) {

@@ -1,6 +1,7 @@
 //! An incident gives one message, whose fix begins with what ends it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_manager_core::alerts::{Planner, Standing};
@@ -8,9 +9,9 @@ use shoal_manager_core::problems::without_leader;
 use shoal_manager_core::{Input, explain};
 use shoal_proto::model::{
     ActorKind, AlertChannelSpec, AlertRequest, ControlRequest, FailingRoute, HealthReport, HostPause, Id, Mount,
-    MountKind, NodePressure, PathFaults, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget,
-    RestartCondition, RevisionId, Rule, Sensitive, ServiceMode, ServiceSpec, Severity, SilenceScope, StackSpecs,
-    TaskReport, TaskState, TaskStatus, VolumeReport, Workload, container_id, short_container_id,
+    MountKind, NodePressure, PathFaults, ProbeFault, ProbeFinding, ProblemRecord, Release, ReleasePolicy,
+    ReleaseTarget, RestartCondition, RevisionId, Rule, Sensitive, ServiceMode, ServiceSpec, Severity, SilenceScope,
+    StackSpecs, TaskReport, TaskState, TaskStatus, VolumeReport, Workload, container_id, short_container_id,
 };
 
 use super::advice::{edit_web, probed};
@@ -101,7 +102,17 @@ fn a_hung_run_is_reported_and_replaced() {
 
 #[test]
 fn a_run_that_fails_its_release_gives_one_message() {
+    // Problems are evaluated once a second, so the whole revert may fall between two evaluations.
+    for millis in [0, 250, 500, 750] {
+        let messages = messages_of_failed_run(Duration::from_millis(millis));
+        assert_eq!(messages.len(), 1, "after {millis} ms: {messages:#?}");
+    }
+}
+
+/// Releases a scheduled job that fails. `offset` shifts the evaluations against the schedule.
+fn messages_of_failed_run(offset: Duration) -> Vec<Arc<ProblemRecord>> {
     let mut swarm = Swarm::new();
+    swarm.host.now = swarm.host.now + offset;
     let report = |image: &str| {
         let mut spec = in_stack("shop", "report", job(image));
         spec.task.restart.condition = RestartCondition::None;
@@ -127,7 +138,7 @@ fn a_run_that_fails_its_release_gives_one_message() {
     swarm.wait(200);
     let mut messages = swarm.records(false);
     messages.retain(|record| record.problem.caused_by.is_none() && record.problem.rule != Rule::Release);
-    assert_eq!(messages.len(), 1, "{messages:#?}");
+    messages
 }
 
 #[test]
