@@ -4,7 +4,7 @@
 use shoal_proto::model::{
     Labels, Mount, MountKind, ServiceMode, ServiceSpec, SnapshotOptions, WAIT_FOR_VOLUMES, WaitForVolumes,
 };
-use shoal_syntax::label::{BACKUP_COMMAND, BACKUP_ENABLED, BACKUP_KEEP, BACKUP_SCHEDULE};
+use shoal_syntax::label::{BACKUP_COMMAND, BACKUP_ENABLED, BACKUP_KEEP, BACKUP_SCHEDULE, SNAPSHOT_COMMAND};
 
 use super::retention_rules::keeps_fewer;
 use crate::labels::backups::{BackupSettings, MANUAL, Settings, StandbySettings, bind_source, without_adjustments};
@@ -201,6 +201,9 @@ fn describe_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> 
     if let Some(standby) = old.standby {
         losses.extend(weaker_standby(standby, new.standby));
     }
+    if has_copies(&new) && old.command.is_some() && new.command.is_none() {
+        losses.push(format!("no longer runs {SNAPSHOT_COMMAND} before its snapshots"));
+    }
     // Services that share data form a group. A member's bind mounts may be in the snapshots that another member takes.
     let is_copied_by_group = after.has_home() && !has_copies(&old);
     if has_copies(&new) || is_copied_by_group {
@@ -375,6 +378,11 @@ mod tests {
                 format!("{BACKUPS} backup.command=dump"),
                 BACKUPS.to_owned(),
                 "no longer runs",
+            ),
+            (
+                "standby=1m snapshot.command=checkpoint".to_owned(),
+                "standby=1m".to_owned(),
+                "no longer runs shoal.snapshot.command",
             ),
             ("standby=1m".to_owned(), "standby=1h".to_owned(), "grow older"),
             (
