@@ -187,8 +187,8 @@ fn node_problems(node: &Node, slots: &[BackupStatus]) -> Vec<DoctorCheck> {
     let name = format!("node {hostname}");
     if node.status.state != NodeState::Ready {
         let fix = format!(
-            "run 'shoal doctor' on {hostname}; if that host is gone, {}run 'shoal node rm {hostname}', which abandons the \
-             data in its local volumes",
+            "run 'shoal doctor' on {hostname}; if that host is gone, {}run 'shoal node retire {hostname}'; to abandon the \
+             data in its local volumes instead, run 'shoal node rm {hostname}'",
             recovery(hostname, slots)
         );
         return vec![warning(&name, format!("not ready: {}", node.status.message), fix)];
@@ -287,8 +287,8 @@ mod tests {
             node_problems(&node(&json!({ "State": "down" })), &slots)[0].fix,
             "run 'shoal doctor' on a; if that host is gone, first recover its data with 'shoal service failover db.1' \
              (standby copy on b; if that is gone too, 'shoal backup restore db.1') and \
-             'shoal backup restore files.1', and only then run 'shoal node rm a', which abandons \
-             the data in its local volumes"
+             'shoal backup restore files.1', and only then run 'shoal node retire a'; to abandon \
+             the data in its local volumes instead, run 'shoal node rm a'"
         );
     }
 }
