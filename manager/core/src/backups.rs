@@ -37,4 +37,4 @@ pub use assignments::{node_jobs, repository};
 pub use coverage::{Unprotected, unprotected};
 pub use credentials::recovery_repository;
 pub use view::problems;
-pub(crate) use view::{BackupFault, backup_problem, unusable_standby};
+pub(crate) use view::{BackupFault, backup_problem, unusable_standby, was_restored_after_shrink};

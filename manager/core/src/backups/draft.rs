@@ -253,10 +253,11 @@ impl<'a> Draft<'a> {
             message: truncate_middle(reason),
             ..Default::default()
         };
-        if activity == Activity::Backup
-            && let Some(warning) = self.last_retention_warning()
-        {
-            outcome.details.warn(&warning);
+        if activity == Activity::Backup {
+            outcome.details.warn(&self.last_retention_warning().unwrap_or_default());
+            // Only a backup that succeeds shows whether the data has come back.
+            let earlier = self.record.outcomes.get(&activity);
+            outcome.details.shrunk_since = earlier.and_then(|earlier| earlier.details.shrunk_since);
         }
         if activity == Activity::Restore {
             self.hold_retention(&mut outcome.details);

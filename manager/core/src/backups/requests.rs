@@ -424,7 +424,6 @@ fn cancel_keeping_warning(draft: &mut Draft<'_>) {
         && let Some(outcome) = draft.record.outcomes.get_mut(&Activity::Backup)
     {
         outcome.details.warning = earlier.details.warning;
-        outcome.details.shrunk_since = earlier.details.shrunk_since;
     }
 }
 

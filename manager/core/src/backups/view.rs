@@ -205,8 +205,8 @@ pub(crate) fn backup_problem(
     is_cancelled.then(|| (BackupFault::Cancelled, "the last backup was cancelled".to_owned()))
 }
 
-/// Returns whether the last backup found the data shrunk, and a backup from before that has been restored since.
-fn was_restored_after_shrink(record: &BackupRecord) -> bool {
+/// Returns whether the last successful backup found the data shrunk, and an earlier one has been restored since.
+pub(crate) fn was_restored_after_shrink(record: &BackupRecord) -> bool {
     let last_backup = record.outcomes.get(&Activity::Backup);
     let Some(larger_backup_at) = last_backup.and_then(|outcome| outcome.details.shrunk_since) else {
         return false;

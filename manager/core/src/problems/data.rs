@@ -296,7 +296,15 @@ pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
     if let Some(problem) = worst
         && !add_intact_copy_problem(check, &problem)
     {
+        let has_succeeded = problem.fault == Some(BackupFault::Warned);
+        let shrink = intact_copies::earlier_shrink(problem.record);
         add_copy_problem(check, service, problem);
+        if !has_succeeded
+            && let Some((cause, fix)) = shrink
+            && let Some(finding) = check.findings.last_mut()
+        {
+            finding.add_likely_cause(cause, &fix);
+        }
     }
     if let Some((record, description)) = failed_drill {
         add_failed_drill(check, record, &description);

@@ -4,7 +4,7 @@
 use shoal_proto::model::{Activity, BackupRecord, SnapshotOptions};
 
 use super::task_fixes::for_waiting;
-use crate::backups::unusable_standby;
+use crate::backups::{unusable_standby, was_restored_after_shrink};
 use crate::constraint;
 use crate::names::utc;
 use crate::volumes::backed_up::BackedUpSlot;
@@ -32,6 +32,22 @@ pub(super) fn shrunk_data(record: &BackupRecord) -> Option<(String, String)> {
         utc(larger_backup_at)
     );
     Some((title, fix))
+}
+
+/// Returns a cause and a fix for a slot whose data had shrunk before its backups began to fail. The usual fix for those,
+/// a manual backup, would accept the loss.
+pub(super) fn earlier_shrink(record: &BackupRecord) -> Option<(&'static str, String)> {
+    let larger_backup_at = record.outcomes.get(&Activity::Backup)?.details.shrunk_since?;
+    if was_restored_after_shrink(record) {
+        return None;
+    }
+    let fix = format!(
+        "A manual backup accepts the smaller data. If data is missing, run `shoal backup restore {} --at {}` before \
+         you make one.",
+        record.subject(),
+        utc(larger_backup_at)
+    );
+    Some(("Before that, the data had shrunk to half or less.", fix))
 }
 
 /// Returns the title and the fix if `description` says that the standby copy's node does not meet a constraint.

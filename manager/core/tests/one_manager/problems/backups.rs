@@ -163,6 +163,25 @@ fn a_cancelled_backup_does_not_hide_that_the_data_has_shrunk() {
 }
 
 #[test]
+fn a_failed_backup_does_not_hide_that_the_data_has_shrunk() {
+    let mut swarm = with_cancelled_backup(DataJobSuccess {
+        warning: "the data has shrunk".to_owned(),
+        shrunk_since: Some(Timestamp(1_600_000_000_000_000_000)),
+        ..DataJobSuccess::default()
+    });
+    for _ in 0..2 {
+        request(&mut swarm, BackupAction::Backup);
+        swarm.wait(5);
+        end_jobs(&mut swarm, Err("restic: connection refused".to_owned()));
+        let problem = &swarm.list(ActorKind::Host, None)[0].problem;
+        assert!(problem.cause.contains("connection refused"), "{problem:#?}");
+        assert!(problem.cause.contains("had shrunk"), "{problem:#?}");
+        let restore = "shoal backup restore shop_db.1 --at 2020-09-13T12:26:40Z";
+        assert_eq!(problem.fix.split('`').nth(1), Some(restore), "{problem:#?}");
+    }
+}
+
+#[test]
 fn a_cancelled_backup_is_a_warning_that_the_next_backup_ends() {
     let mut swarm = with_cancelled_backup(DataJobSuccess::default());
     let records = swarm.announced();
