@@ -89,6 +89,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "permission denied for ",
             "command denied to user",
             "violates row-level security policy",
+            "noperm *has no permissions",
         ],
     ),
     (
@@ -136,6 +137,9 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "queuepool limit of size",
             "could not obtain a connection from the pool",
             "connection is not available, request timed out",
+            "timed out fetching a new connection from the connection pool",
+            "knex: timeout acquiring a connection",
+            "couldn't get a connection after ",
         ],
     ),
     (
@@ -187,6 +191,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "configuration file *contains errors",
             "fatal config file error",
             "[emerg] * directive ",
+            "[emerg] *unexpected end of file",
         ],
     ),
     (
@@ -285,6 +290,10 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "certificate verify failed",
             "x509: certificate",
             "pkix path ",
+            "error: self-signed certificate",
+            "unable to verify the first certificate",
+            "unable to get local issuer certificate",
+            "upstream ssl certificate verify error",
         ],
     ),
     (
@@ -296,6 +305,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "temporary failure in name resolution",
             "host not found in upstream",
             "getaddrinfo enotfound",
+            "getaddrinfo eai_again",
+            " could not be resolved (",
             "lookup *: no such host",
             "java.net.unknownhostexception",
         ],
@@ -328,6 +339,9 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "connection already closed",
             "the connection is closed",
             "server has gone away",
+            "connection error and is not queryable",
+            "error: connection is closed.",
+            "error: the client is closed",
         ],
     ),
     (
@@ -335,6 +349,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         &[
             "no module named ",
             "cannot find module '",
+            "cannot find package '",
+            "cannot load such file -- ",
             "error while loading shared libraries",
         ],
     ),
@@ -465,6 +481,28 @@ mod tests {
             (
                 "open /run/secrets/key: no such file or directory",
                 Some(LoggedError::MissingSecret),
+            ),
+            ("Error: getaddrinfo EAI_AGAIN db", Some(LoggedError::NameLookup)),
+            (
+                "[error] 9#9: *4 api could not be resolved (3: Host not found)",
+                Some(LoggedError::NameLookup),
+            ),
+            (
+                "Error [ERR_MODULE_NOT_FOUND]: Cannot find package 'express' imported from /app/index.js",
+                Some(LoggedError::MissingCode),
+            ),
+            (
+                "Error: self-signed certificate in certificate chain",
+                Some(LoggedError::Certificate),
+            ),
+            ("Generating a self-signed certificate", None),
+            (
+                "Error: Client has encountered a connection error and is not queryable",
+                Some(LoggedError::ClosedConnection),
+            ),
+            (
+                "ReplyError: NOPERM this user has no permissions to run the 'keys' command",
+                Some(LoggedError::Privilege),
             ),
             ("<HTTPError 401: 'Unauthorized'>", Some(LoggedError::ApiKey)),
             (
