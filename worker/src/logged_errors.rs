@@ -98,9 +98,15 @@ fn last_error(records: &[LogRecord]) -> Option<LoggedError> {
     lines
         .into_iter()
         .rev()
-        .filter(|record| !record.line.first().is_some_and(u8::is_ascii_whitespace))
+        .filter(|record| !is_in_stack_trace(&record.line))
         .take(LOGGED_ERROR_LAST_LINES)
         .find_map(|record| recognize(&String::from_utf8_lossy(&record.line)))
+}
+
+/// Node.js indents the cause of an error like the frames around it.
+fn is_in_stack_trace(line: &[u8]) -> bool {
+    let text = line.trim_ascii_start();
+    text.len() < line.len() && !text.starts_with(b"[cause]: ")
 }
 
 #[cfg(test)]
@@ -135,6 +141,8 @@ mod tests {
         let retried =
             "connection refused\nconnected\nTraceback (most recent call last):\nKeyError: 'id'\n> connection refused";
         assert_eq!(last_error(&lines(retried)), None);
+        let wrapped = "TypeError: fetch failed\n    at main\n  [cause]: Error: getaddrinfo ENOTFOUND api\n}";
+        assert_eq!(last_error(&lines(wrapped)), Some(LoggedError::NameLookup));
     }
 
     #[test]

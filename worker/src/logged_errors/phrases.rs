@@ -380,7 +380,16 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
     ),
 ];
 
+/// How the lines of source code begin that a stack trace quotes. They name a class of errors, but not what has happened.
+const SOURCE_PREFIXES: [&str; 3] = ["raise ", "except ", "throw "];
+
 pub(super) fn recognize(line: &str) -> Option<LoggedError> {
+    if SOURCE_PREFIXES
+        .iter()
+        .any(|prefix| line.trim_start().starts_with(prefix))
+    {
+        return None;
+    }
     let line = normalized(line);
     let (error, _) = PHRASES
         .iter()
@@ -494,6 +503,11 @@ mod tests {
             (
                 "Error: self-signed certificate in certificate chain",
                 Some(LoggedError::Certificate),
+            ),
+            ("    raise FileNotFoundError(_errno.ENOENT,", None),
+            (
+                "FileNotFoundError: [Errno 2] No usable temporary directory found in ['/tmp']",
+                Some(LoggedError::ReadOnlyFiles),
             ),
             ("Generating a self-signed certificate", None),
             (
