@@ -13,7 +13,8 @@ use shoal_proto::model::{LoggedError, Timestamp};
 
 use self::phrases::recognize;
 use crate::limits::{
-    LOGGED_ERROR_AGE_MAX, LOGGED_ERROR_BYTES, LOGGED_ERROR_LAST_LINES, LOGGED_ERROR_REPEATS, ROUTINE_ERROR_MINUTES,
+    LOGGED_ERROR_AGE_MAX, LOGGED_ERROR_BYTES, LOGGED_ERROR_KEPT, LOGGED_ERROR_LAST_LINES, LOGGED_ERROR_REPEATS,
+    ROUTINE_ERROR_MINUTES,
 };
 
 /// Returns the error that the container logged just before it failed. Blocks.
@@ -35,6 +36,8 @@ pub(crate) struct ErrorWatch {
     routine: Option<BTreeSet<LoggedError>>,
     /// When the series of each error began, for those that may mean lost data. It is `None` if that is unknown.
     first_logged: BTreeMap<LoggedError, Option<Timestamp>>,
+    /// The error that was found last, and when.
+    latest: Option<(LoggedError, Timestamp)>,
 }
 
 impl ErrorWatch {
@@ -46,7 +49,8 @@ impl ErrorWatch {
                 errors.push((error, now.since(record.time)));
             }
         }
-        let error = self.most_frequent(&errors)?;
+        let found = self.most_frequent(&errors);
+        let error = self.keep(found, now)?;
         if error.may_mean_lost_data() && !self.first_logged.contains_key(&error) {
             self.first_logged.insert(error, series::start(log, error, now));
         }
@@ -55,6 +59,16 @@ impl ErrorWatch {
 
     pub(crate) fn first_logged(&self, error: LoggedError) -> Option<Timestamp> {
         self.first_logged.get(&error).copied().flatten()
+    }
+
+    /// Falls back on the latest error, so that the advice does not change while the site's error rate still counts the
+    /// requests that logged it.
+    fn keep(&mut self, found: Option<LoggedError>, now: Timestamp) -> Option<LoggedError> {
+        if let Some(error) = found {
+            self.latest = Some((error, now));
+        }
+        let (error, found_at) = self.latest?;
+        (now.since(found_at) < LOGGED_ERROR_KEPT).then_some(error)
     }
 
     /// `errors` have their ages.
@@ -155,6 +169,17 @@ mod tests {
             errors.extend([(effect, Duration::ZERO); 10]);
             assert_eq!(ErrorWatch::default().most_frequent(&errors), Some(cause));
         }
+    }
+
+    #[test]
+    fn an_error_outlasts_a_pause_in_the_log() {
+        let mut watch = ErrorWatch::default();
+        let start = Timestamp::default();
+        let error = Some(LoggedError::Unreachable);
+        assert_eq!(watch.keep(None, start), None);
+        assert_eq!(watch.keep(error, start), error);
+        assert_eq!(watch.keep(None, start + LOGGED_ERROR_KEPT / 2), error);
+        assert_eq!(watch.keep(None, start + LOGGED_ERROR_KEPT), None);
     }
 
     #[test]
