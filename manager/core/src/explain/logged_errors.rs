@@ -3,7 +3,7 @@
 //! A description only says what the log reports. A visitor can often write to a log, so no remedy has a command that
 //! changes data when it is pasted as it is, except for the deletion of an empty lock file.
 
-use shoal_proto::model::{LoggedError, ServiceMode, ServiceSpec, UpdateOrder};
+use shoal_proto::model::{LoggedError, SecretOrConfigTarget, ServiceMode, ServiceSpec, UpdateOrder};
 
 use super::remedies::{fresh_container, in_compose_file, more_processes, up_command};
 use crate::names::{name_list, shell_word};
@@ -44,8 +44,6 @@ const FOR_NAME_LOOKUP: &str = "check the name that the log shows: a service's na
     network, and an outside name needs the node's name servers";
 const FOR_CONNECTION_REFUSED: &str = "check the host and the port that it connects to, that the name resolves to the right address, and that the \
     server runs; a server in another container must listen on 0.0.0.0";
-const FOR_CERTIFICATE: &str =
-    "renew that server's certificate, or add its CA to the image; also check the node's clock";
 const FOR_LOGIN: &str = "make the service's password match the database's; PostgreSQL and MySQL keep their first \
     password until ALTER USER changes it, whatever their variables say";
 const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the expiry for the user that the log names: \
@@ -198,7 +196,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::TransactionIds => FOR_TRANSACTION_IDS.to_owned(),
         LoggedError::NameLookup => FOR_NAME_LOOKUP.to_owned(),
         LoggedError::ConnectionRefused => FOR_CONNECTION_REFUSED.to_owned(),
-        LoggedError::Certificate => FOR_CERTIFICATE.to_owned(),
+        LoggedError::Certificate => for_certificate(spec),
         LoggedError::Login => FOR_LOGIN.to_owned(),
         LoggedError::ExpiredPassword => FOR_EXPIRED_PASSWORD.to_owned(),
         LoggedError::AccessRule => FOR_ACCESS_RULE.to_owned(),
@@ -258,6 +256,33 @@ fn for_unreachable_server(spec: &ServiceSpec, restart: &str) -> String {
     }
     advice += "; if other machines reach it, look for a missing route with ip route on the task's node";
     format!("{advice}; if it is a service that has a new task, {restart} makes the client look it up again")
+}
+
+fn for_certificate(spec: &ServiceSpec) -> String {
+    let mut files = Vec::new();
+    for reference in &spec.task.container.secrets_and_configs {
+        if let SecretOrConfigTarget::File(file) = &reference.target
+            && (may_hold_ca(&file.name) || may_hold_ca(&reference.name))
+        {
+            files.push(file.name.clone());
+        }
+    }
+    let place = if files.is_empty() {
+        "in the image or in a mount".to_owned()
+    } else {
+        format!("probably the config or secret at {}", name_list(files))
+    };
+    format!(
+        "if that server has a new CA, add it to the file of CAs that the program uses, which is {place}, and deploy \
+         it; if the server's certificate has expired, or lacks its name or its intermediate, have that corrected; \
+         also check the node's clock"
+    )
+}
+
+/// Goes by the words of a file's or a secret's name.
+fn may_hold_ca(name: &str) -> bool {
+    let mut words = name.split(|letter: char| !letter.is_ascii_alphabetic());
+    words.any(|word| ["ca", "cacert", "crt", "pem"].contains(&word))
 }
 
 fn for_configuration(spec: &ServiceSpec) -> String {
@@ -354,7 +379,30 @@ fn for_read_only_files(spec: &ServiceSpec) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use shoal_proto::model::{FileTarget, Id, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef};
+
     use super::*;
+
+    #[test]
+    fn a_new_ca_belongs_in_the_config_that_has_the_old_one() {
+        let mut spec = ServiceSpec::default();
+        assert!(remedy(&spec, 1, LoggedError::Certificate).contains("which is in the image"));
+        for path in ["/etc/cache.conf", "/etc/db-ca.pem"] {
+            spec.task.container.secrets_and_configs.push(SecretOrConfigRef {
+                kind: SecretOrConfigKind::Config,
+                id: SecretOrConfigId::from_random(1),
+                name: "file".to_owned(),
+                target: SecretOrConfigTarget::File(FileTarget {
+                    name: path.to_owned(),
+                    uid: 0,
+                    gid: 0,
+                    mode: 0o444,
+                }),
+            });
+        }
+        let advice = remedy(&spec, 1, LoggedError::Certificate);
+        assert!(advice.contains("config or secret at /etc/db-ca.pem, and"), "{advice}");
+    }
 
     #[test]
     fn no_command_deletes_the_pid_file_of_another_replica() {
