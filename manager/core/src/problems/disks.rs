@@ -24,14 +24,16 @@ const FREE_SPACE: &str = "On that host, `shoal builder prune -f` removes unused 
 
 /// No prune frees what services have written.
 const FREE_DATA_SPACE: &str = "On that host, `shoal system df -v` shows what uses the space, and `du` does for a \
-    host path. If it is a service's data, enlarge the disk, delete files that the service does not need, or move it to \
-    another node. shoal volume rm NAME deletes a volume that nobody needs any more, after shoal rm ID of any \
-    container that has it. Otherwise limit large logs. `shoal image prune` removes unused untagged images, and with -a those of \
-    old releases, even if no other host has them. After that, `shoal builder prune -f` removes unused build cache. If a \
-    task's container or log is large, shoal rm -f ID deletes both, and a new task gets its named volumes.";
+    host path. If it is a service's data, enlarge the disk, or move the service to another node. Before you delete \
+    any of its files, check their backup with `shoal backup status`. shoal volume rm NAME deletes a volume that nobody \
+    needs any more, after shoal rm ID of any container that has it. Otherwise limit large logs. \
+    `shoal image prune` removes unused untagged images, and with -a those of old releases, even if no other host has \
+    them. After that, `shoal builder prune -f` removes unused build cache. If a task's container or log is large, \
+    shoal rm -f ID deletes both, and a new task gets its named volumes.";
 
-const FREE_INODES: &str = "If `df -i` shows a disk without free inodes, delete files there, however small. In its \
-    mount point, `du --inodes -xS . | sort -n | tail` lists the directories with the most files.";
+const FREE_INODES: &str = "If `df -i` shows a disk without free inodes, it has too many files, however small. In \
+    its mount point, `du --inodes -xS . | sort -n | tail` lists the directories with the most. Move some to another \
+    disk, or delete those that are temporary or have a backup.";
 
 const FIND_DELETED: &str = "If that finds too little, `find -L /proc/[0-9]*/fd -links 0 -size +10M -exec ls -l {} + \
     2>/dev/null` lists deleted files that are still open: restart the service or program that has one.";
@@ -156,7 +158,7 @@ pub(super) fn add_full_disk(check: &mut Check<'_>, node: NodeId, name: &str) {
     let mut cause =
         "A disk that holds the node's data is nearly out of space or inodes, so its tasks may fail to write."
             .to_owned();
-    let mut inode_advice = "`df -i` shows whether inodes have run out.";
+    let mut lacks_inodes = false;
     let mut fullest_path = None;
     if let Some(report) = check.observed.reports.get(&node) {
         let fullest = report.filling_disks.iter().max_by_key(|disk| disk.used_percent);
@@ -165,16 +167,18 @@ pub(super) fn add_full_disk(check: &mut Check<'_>, node: NodeId, name: &str) {
             cause += &format!(" The disk of {} is {}% full.", disk.path, disk.used_percent);
             if disk.used_percent < ROOMY_DISK_PERCENT {
                 cause += " It had free space at the last report, so inodes are the likely cause.";
-                inode_advice = FREE_INODES;
+                lacks_inodes = true;
             }
         }
     }
     let title = format!("Node {name} has a full disk");
-    let mut steps = [space_advice(check.tables, node), inode_advice];
-    if inode_advice == FREE_INODES {
-        steps.reverse();
-    }
-    let fix = steps.join(" ") + &fullest_path.as_deref().map(outside_advice).unwrap_or_default();
+    let space_advice = space_advice(check.tables, node);
+    let fix = if lacks_inodes {
+        format!("{FREE_INODES} {space_advice}")
+    } else {
+        let outside_advice = fullest_path.as_deref().map(outside_advice).unwrap_or_default();
+        format!("{space_advice} `df -i` shows whether inodes have run out.{outside_advice}")
+    };
     add_problem(check, node, Rule::DiskFull, &title, &cause, &fix);
 }
 

@@ -951,6 +951,7 @@ fn a_disk_that_fills_up_stays_one_record() {
     let problem = &swarm.records(false)[0].problem;
     assert!(problem.cause.contains("inodes are the likely cause"), "{problem:?}");
     assert!(problem.fix.contains("`du --inodes "), "{problem:?}");
+    assert!(!problem.fix.contains("largest"), "{problem:?}");
 
     // The shortage ends before the next report.
     swarm.host.input(Input::Shortage {
