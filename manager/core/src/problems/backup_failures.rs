@@ -146,8 +146,9 @@ pub(super) fn repository_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, 
     };
     match BackupFailure::of(record, Activity::Backup) {
         Some(BackupFailure::MissingRepository) => Some(format!(
-            "Mount or repair its storage. If the backups are lost for good, move any remaining files away, and create \
-             an empty repository with {}.",
+            "Mount or repair its storage. If that is a server, check that its address still leads there: the backups \
+             may be intact behind a proxy that answers 404. If they are lost for good, move any remaining files away, \
+             and create an empty repository with {}.",
             restic("init")?
         )),
         Some(BackupFailure::LostFiles) => {
