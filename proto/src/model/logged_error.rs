@@ -86,6 +86,42 @@ impl LoggedError {
         matches!(self, Self::Schema | Self::MissingDatabase | Self::DamagedData)
     }
 
+    /// Returns whether a database gives this error to its clients.
+    #[must_use]
+    pub fn is_of_database(self) -> bool {
+        self.is_about_client()
+            || matches!(
+                self,
+                Self::SequenceExhausted
+                    | Self::TransactionIds
+                    | Self::CacheFull
+                    | Self::WrongKeyType
+                    | Self::BusyScript
+            )
+    }
+
+    /// Returns whether a server logs this error about the requests of a client.
+    #[must_use]
+    pub fn is_about_client(self) -> bool {
+        matches!(
+            self,
+            Self::Login
+                | Self::ExpiredPassword
+                | Self::AccessRule
+                | Self::ConnectionLimit
+                | Self::MissingDatabase
+                | Self::Schema
+                | Self::Privilege
+                | Self::DuplicateKey
+                | Self::RefusedValue
+                | Self::Deadlock
+                | Self::AbortedTransaction
+                | Self::Lock
+                | Self::QueryTimeout
+                | Self::ReadOnlyDatabase
+        )
+    }
+
     /// Returns whether this error explains any other that is logged with it.
     #[must_use]
     pub fn is_root_cause(self) -> bool {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AlertChannelId, FloatingStatus, HealthReport, NetworkId, NodeId, Problem, ProblemSubject, Rule, Service, ServiceId,
-    Severity, SubjectKind, Timestamp,
+    AlertChannelId, FloatingStatus, HealthReport, LoggedError, NetworkId, NodeId, Problem, ProblemSubject, Rule,
+    Service, ServiceId, Severity, SubjectKind, Timestamp,
 };
 
 use super::backup_failures::BackupFailure;
@@ -198,6 +198,11 @@ pub(super) enum SharedCause {
     RemovedService(String),
     /// Several services on the node may not open their files, as after a `chown` of all volumes.
     FilePermissions(NodeId),
+    /// Several services of the stack log this error of a database.
+    LoggedError {
+        stack: String,
+        error: LoggedError,
+    },
     Shutdown(NodeId),
     /// The node has run out of memory.
     HostMemory(NodeId),

@@ -87,6 +87,19 @@ pub(super) fn relate_to_permissions(finding: &mut Finding, task: &Task) {
     }
 }
 
+/// Relates the service's failure to those of its stack that log the same error of a database, unless another cause is
+/// known.
+pub(super) fn relate_to_logged_error(finding: &mut Finding, service: &Service, error: Option<LoggedError>) {
+    if finding.shared.is_none()
+        && repair(finding).is_none()
+        && let Some(error) = error.filter(|error| error.is_of_database())
+        && let Some(stack) = service.spec.stack()
+    {
+        let stack = stack.to_owned();
+        finding.shared = Some(SharedCause::LoggedError { stack, error });
+    }
+}
+
 /// Names the drain that has left this task without a node.
 pub(super) fn relate_to_drain(tables: &Tables, finding: &mut Finding, task: &Task) {
     let slot = tables.slot_tasks((task.service, Slot::of(task)));

@@ -52,7 +52,9 @@ pub(super) fn logged_cause(
         .filter_map(|server| logged_by(check, server))
         .find(|logged| comes_from_server(logged.error));
     let Logged { link, error } = match of_server {
-        Some(logged) if of_site.is_none_or(|own| own.error != logged.error) || !is_about_client(logged.error) => logged,
+        Some(logged) if of_site.is_none_or(|own| own.error != logged.error) || !logged.error.is_about_client() => {
+            logged
+        }
         Some(_) | None => of_site?,
     };
     let mut cause = format!("{LOG_OF_TASK} {} reports {}.", task_name(link.task), describe(error));
@@ -72,7 +74,7 @@ pub(super) fn logged_cause(
              PostgreSQL's pg_stat_activity shows",
             restart_command(holder)
         )
-    } else if is_about_client(error) {
+    } else if error.is_about_client() {
         remedy(&site.spec, link.task.slot, error)
     } else {
         own_remedy(check.tables, link, error)
@@ -104,7 +106,7 @@ pub(super) fn logged_cause(
     if !fix.contains(&restart) {
         fix += &format!(" If the site still fails after the repair, restart it with {restart}.");
     }
-    let arises_at_server = link.service.id != site.id && !is_about_client(error);
+    let arises_at_server = link.service.id != site.id && !error.is_about_client();
     Some(LoggedCause {
         error,
         faulty_server: arises_at_server.then_some(link.service.id),
@@ -164,33 +166,17 @@ fn start_of_errors(tables: &Tables, link: Link<'_>) -> Option<Timestamp> {
     (!is_recent_restart).then_some(since)
 }
 
+/// Returns the error that one of the site's own tasks keeps logging.
+pub(super) fn own_error(check: &Check<'_>, site: &Service) -> Option<LoggedError> {
+    logged_by(check, site).map(|logged| logged.error)
+}
+
 fn logged_by<'a>(check: &Check<'a>, service: &'a Service) -> Option<Logged<'a>> {
     let links = reported_tasks(check.tables, check.observed, service);
     links.into_iter().find_map(|link| {
         let error = link.activity.logged_error?;
         (error != LoggedError::Unknown).then_some(Logged { link, error })
     })
-}
-
-/// Returns whether a server logs this error about the requests of a client.
-fn is_about_client(error: LoggedError) -> bool {
-    matches!(
-        error,
-        LoggedError::Login
-            | LoggedError::ExpiredPassword
-            | LoggedError::AccessRule
-            | LoggedError::ConnectionLimit
-            | LoggedError::MissingDatabase
-            | LoggedError::Schema
-            | LoggedError::Privilege
-            | LoggedError::DuplicateKey
-            | LoggedError::RefusedValue
-            | LoggedError::Deadlock
-            | LoggedError::AbortedTransaction
-            | LoggedError::Lock
-            | LoggedError::QueryTimeout
-            | LoggedError::ReadOnlyDatabase
-    )
 }
 
 /// Gives the command that is right only for the service at which the error arises.

@@ -6,6 +6,7 @@ use shoal_proto::model::{
 };
 
 use super::advice::probed;
+use super::causes::labelled;
 use super::incidents::with_volume;
 use super::surroundings::attached;
 use super::waits::{observed, send, task};
@@ -20,6 +21,8 @@ pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
         LoggedError::MissingFile
     } else if image == "logs-and-is-misconfigured" {
         LoggedError::Configuration
+    } else if image == "logs-and-cannot-write" {
+        LoggedError::ReadOnlyDatabase
     } else if image == "logs-and-is-denied" {
         LoggedError::FilePermission
     } else {
@@ -64,31 +67,53 @@ pub(super) fn failing_swarm(
     swarm.wait(1000);
     change(&mut swarm);
     for _ in 0..80 {
-        let mut report = HealthReport::default();
-        report.route_probes.push(ProbeFinding {
-            url: SITE.to_owned(),
-            task: "shop_web.1".to_owned(),
-            fault: ProbeFault::Status(500),
-            is_late: false,
-        });
-        for (name, error) in logs.iter().filter(|(name, _)| observed(&swarm).contains(name)) {
-            report.task_activity.push(TaskActivity {
-                logged_since: None,
-                mount_fault: mount_fault.cloned(),
-                main_client: None,
-                task: task(&swarm, name).id,
-                load: TaskLoad::Idle,
-                wait: None,
-                logged_error: Some(*error),
-            });
-        }
-        send(&mut swarm, report);
-        swarm.wait(5);
+        report_failure(&mut swarm, logs, mount_fault);
         if swarm.announced().len() == 1 {
             return swarm;
         }
     }
     panic!("{:#?}", swarm.announced());
+}
+
+/// Sends one report of the failing site, and waits for the next to be due.
+fn report_failure(swarm: &mut Swarm, logs: &[(&str, LoggedError)], mount_fault: Option<&MountFault>) {
+    let mut report = HealthReport::default();
+    report.route_probes.push(ProbeFinding {
+        url: SITE.to_owned(),
+        task: "shop_web.1".to_owned(),
+        fault: ProbeFault::Status(500),
+        is_late: false,
+    });
+    for (name, error) in logs.iter().filter(|(name, _)| observed(swarm).contains(name)) {
+        report.task_activity.push(TaskActivity {
+            logged_since: None,
+            mount_fault: mount_fault.cloned(),
+            main_client: None,
+            task: task(swarm, name).id,
+            load: TaskLoad::Idle,
+            wait: None,
+            logged_error: Some(*error),
+        });
+    }
+    send(swarm, report);
+    swarm.wait(5);
+}
+
+#[test]
+fn a_worker_and_its_site_give_one_message_only_for_the_same_error_of_a_database() {
+    for (error_of_site, messages) in [(LoggedError::ReadOnlyDatabase, 1), (LoggedError::Schema, 2)] {
+        let mut swarm = Swarm::new();
+        swarm.create(probed(on_manager(in_stack("shop", "web", service("web", 1)))));
+        let worker = in_stack("shop", "worker", service("worker", 1));
+        swarm.create(labelled("depends-on", "web", worker));
+        swarm.wait(1000);
+        swarm.crashing_image = Some("worker");
+        swarm.crashes_like = "logs-and-cannot-write";
+        for _ in 0..40 {
+            report_failure(&mut swarm, &[("shop_web", error_of_site)], None);
+        }
+        assert_eq!(swarm.announced().len(), messages, "{:#?}", swarm.announced());
+    }
 }
 
 #[test]
