@@ -397,8 +397,9 @@ pub(super) fn for_fatal_request(name: &str) -> String {
     )
 }
 
+/// A request whose visitor has given up has the status 499.
 pub(super) fn failed_requests_command(name: &str) -> String {
-    format!("`shoal route logs --status 5xx --tail 20 {name}`")
+    format!("`shoal route logs --status 499,5xx --tail 20 {name}`")
 }
 
 pub(super) fn logs_command(name: &str) -> String {
