@@ -12,7 +12,7 @@ use std::time::Duration;
 use shoal_proto::model::{MainClient, PeerWait};
 
 use crate::firewall::ResolverPorts;
-use crate::limits::{DELAYED_ACK, MAIN_CLIENT_CONNECTIONS_MIN, WAIT_MIN};
+use crate::limits::{DELAYED_ACK, FORWARDING_TIME, MAIN_CLIENT_CONNECTIONS_MIN, WAIT_MIN};
 use crate::netlink::{Sockets, TcpConnection};
 
 const DNS_PORT: u16 = 53;
@@ -52,7 +52,8 @@ impl WaitObserver {
             .iter()
             .filter(|connection| connection.has_owner && !connection.peer.ip().is_loopback())
             .partition(|connection| sockets.listening.contains(&connection.local_port));
-        let clients: Vec<Duration> = incoming.into_iter().filter_map(client_wait).collect();
+        let requests: Vec<Duration> = incoming.into_iter().filter_map(client_wait).collect();
+        let clients: Vec<Duration> = requests.iter().copied().filter(|waited| *waited >= WAIT_MIN).collect();
         let longest = *clients.iter().max()?;
 
         let mut waits = BTreeSet::new();
@@ -61,6 +62,8 @@ impl WaitObserver {
             let age = connection.since_data_sent;
             let (wait, began_with_first_client) = if connection.is_connecting {
                 (PeerWait::Connection(connection.peer), false)
+            } else if is_stalled_pipeline(connection, &requests, longest) {
+                (PeerWait::Answer(connection.peer), true)
             } else if awaits_answer(connection) && (WAIT_MIN..=longest + WAIT_MIN).contains(&age) {
                 (PeerWait::Answer(connection.peer), age + WAIT_MIN >= longest)
             } else {
@@ -109,11 +112,19 @@ fn is_name_server(peer: SocketAddr) -> bool {
     peer.port() == DNS_PORT || peer.ip() == ResolverPorts::ADDRESS
 }
 
-/// Returns how long the client of an incoming connection has waited for an answer, if that is long enough to count.
+/// Returns how long the client of an incoming connection has waited for an answer.
 fn client_wait(connection: &TcpConnection) -> Option<Duration> {
     let waited = connection.since_data_received;
     let is_unanswered = !connection.has_sent_data || waited < connection.since_data_sent;
-    (connection.has_received_data && is_unanswered && waited >= WAIT_MIN).then_some(waited)
+    (connection.has_received_data && is_unanswered).then_some(waited)
+}
+
+/// Returns whether the container passes each request on over this one connection, as Redis clients for Node.js do, and
+/// has had no answer since the first. `requests` are the waits of its own clients.
+fn is_stalled_pipeline(connection: &TcpConnection, requests: &[Duration], longest: Duration) -> bool {
+    let is_silent = connection.has_received_data && connection.since_data_received >= longest;
+    let follows = |waited: &Duration| waited.abs_diff(connection.since_data_sent) <= FORWARDING_TIME;
+    awaits_answer(connection) && is_silent && requests.iter().any(follows)
 }
 
 /// Returns whether the last data on an outgoing connection was the container's own.
@@ -202,6 +213,28 @@ mod tests {
             let mut sockets = with_waiting_client();
             sockets.tcp.push(sockets.tcp[0]);
             sockets.tcp.extend(connections);
+            let waits = WaitObserver::default().waits(&sockets).unwrap();
+            assert_eq!(!waits.is_empty(), is_wait, "{case}");
+        }
+    }
+
+    #[test]
+    fn one_connection_can_carry_the_requests_of_all_clients() {
+        for (case, connection, is_wait) in [
+            ("a command for the latest request", outgoing(290, 60_000, 250), true),
+            ("a log line in between", outgoing(2000, 60_000, 1960), false),
+            ("a server that still answers", outgoing(290, 2000, 250), false),
+        ] {
+            let mut sockets = with_waiting_client();
+            let first = sockets.tcp[0];
+            for millis in [3000, 300] {
+                let since_data_received = Duration::from_millis(millis);
+                sockets.tcp.push(TcpConnection {
+                    since_data_received,
+                    ..first
+                });
+            }
+            sockets.tcp.push(connection);
             let waits = WaitObserver::default().waits(&sockets).unwrap();
             assert_eq!(!waits.is_empty(), is_wait, "{case}");
         }
