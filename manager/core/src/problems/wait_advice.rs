@@ -17,6 +17,8 @@ use crate::store::Tables;
 
 const POSTGRES_PORT: u16 = 5432;
 
+const REDIS_PORT: u16 = 6379;
+
 /// The default port of php-fpm, which serves only as many requests at once as it has workers.
 const FASTCGI_PORT: u16 = 9000;
 
@@ -203,6 +205,13 @@ fn for_slow_server(server: &Service, port: u16) -> String {
             "If it is php-fpm, slow pages may keep all of its workers busy; `shoal service logs --since 1h {name}` then \
              has a warning about pm.max_children. Find those pages and their clients with `shoal route logs`, and \
              repair or block them, or raise that setting. If it hangs, restart it with {restart}."
+        );
+    }
+    if port == REDIS_PORT {
+        return format!(
+            "If it is Redis, `shoal service exec {name} redis-cli slowlog get` lists its slow commands. If someone has \
+             paused its clients, `shoal service exec {name} redis-cli client unpause` resumes them. {network} If it \
+             hangs, restart it with {restart}."
         );
     }
     if port != POSTGRES_PORT {

@@ -351,3 +351,16 @@ fn long_polls_that_use_up_a_web_server_s_connections_are_no_hang() {
     let problem = fail_and_log(&mut swarm, ProbeFault::Timeout, &services, error);
     assert!(problem.fix.starts_with("Raise worker_connections"), "{problem:?}");
 }
+
+#[test]
+fn a_paused_redis_is_resumed_before_a_restart_can_lose_its_data() {
+    let mut swarm = chain_of_services();
+    let wait = PeerWait::Answer(address(&swarm, "shop_api", 6379));
+    let services = [
+        ("shop_web", TaskLoad::Idle, Some(wait)),
+        ("shop_api", TaskLoad::Idle, None),
+    ];
+    let fix = fail_with(&mut swarm, ProbeFault::Timeout, &services).fix;
+    let (before_restart, _) = fix.split_once("update --force shop_api").unwrap();
+    assert!(before_restart.contains("redis-cli client unpause"), "{fix}");
+}
