@@ -60,6 +60,8 @@ pub struct LogSource {
     pub task: TaskId,
     /// Whether the task may have been removed, so that only its node's archive has the log.
     may_be_archived: bool,
+    /// Set for a task that keeps running, whose last lines may be about an earlier incident.
+    since: Option<Timestamp>,
     /// When the problem was recorded or the task failed. It is `None` for a task that keeps running, because a node
     /// takes the last lines before it applies this limit, and those of a busy program would all be later.
     until: Option<Timestamp>,
@@ -71,6 +73,7 @@ impl LogSource {
         LogOptions {
             stdout: true,
             stderr: true,
+            since: self.since,
             until: self.until,
             tail: Some(EXCERPT_LINES_READ),
             // A task is searched by its ID, so the archives need no service name.
@@ -88,7 +91,7 @@ impl Excerpt {
         let line = shorten(text.trim().to_owned(), EXCERPT_LINE_BYTES);
         // Python underlines the failing part of a line with carets.
         let is_filler = !line.contains(char::is_alphanumeric) || TRACEBACK_JOINTS.contains(&line.as_str());
-        if is_filler || is_successful_request(&text) {
+        if is_filler || is_library_frame(&line) || is_successful_request(&text) {
             return;
         }
         self.lines.retain(|earlier| *earlier != line);
@@ -132,6 +135,11 @@ fn is_successful_request(line: &str) -> bool {
     ends_request && status.is_some_and(|status| (100..400).contains(&status))
 }
 
+/// Returns whether a line of a Node.js stack trace lies outside the program's own code.
+fn is_library_frame(line: &str) -> bool {
+    line.starts_with("at ") && (line.contains("node:") || line.contains("/node_modules/"))
+}
+
 fn tells_of_error(line: &str) -> bool {
     if FRAME_PREFIXES.iter().any(|prefix| line.starts_with(prefix)) {
         return false;
@@ -173,6 +181,7 @@ fn of_task(task: &Task, record: &ProblemRecord) -> Excerpt {
     if has_failed(task) {
         until = until.max(task.status.timestamp);
     }
+    let earliest = Timestamp(record.problem.since.0 - EXCERPT_LEAD.as_nanos() as i64);
     let has_stopped = !is_live(task) || task.status.state.is_terminal();
     Excerpt {
         name: task_name(task),
@@ -180,6 +189,7 @@ fn of_task(task: &Task, record: &ProblemRecord) -> Excerpt {
             service: task.service,
             task: task.id,
             may_be_archived: record.problem.rule == Rule::ReleaseFailed,
+            since: (!has_stopped).then_some(earliest),
             until: has_stopped.then_some(until),
         }),
         lines: Vec::new(),
@@ -246,6 +256,7 @@ fn of_release(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt> {
             service: ServiceId::from_random(0),
             task: id,
             may_be_archived: true,
+            since: None,
             until: Some(record.meta.created_at),
         }),
         lines: Vec::new(),

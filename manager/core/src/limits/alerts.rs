@@ -89,7 +89,7 @@ pub(crate) const EXCERPT_LINES_READ: u64 = 200;
 /// The length of each quoted line.
 pub(crate) const EXCERPT_LINE_BYTES: usize = 240;
 
-/// A task that failed longer than this before a problem began has nothing to do with it.
+/// A failure or a log line that precedes a problem by more than this has nothing to do with it.
 pub(crate) const EXCERPT_LEAD: Duration = Duration::from_mins(5);
 
 /// How long a restarted database must have run without an error for the first one to date the damage.

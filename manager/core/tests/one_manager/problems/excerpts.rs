@@ -118,12 +118,32 @@ fn a_site_that_waits_quotes_its_server() {
 }
 
 #[test]
-fn the_log_of_a_running_task_is_read_to_its_end() {
+fn the_log_of_a_running_task_is_read_from_before_the_problem_to_its_end() {
     let mut swarm = Swarm::new();
     add_channel(&mut swarm, true);
     swarm.create(with_routes(&[SITE], service("web", 1)));
     swarm.fail_routes(&[SITE]);
-    assert_eq!(next_excerpt(&mut swarm).source.unwrap().options().until, None);
+    let options = next_excerpt(&mut swarm).source.unwrap().options();
+    assert_eq!(options.until, None);
+    let lead = swarm.announced()[0].problem.since.since(options.since.unwrap());
+    assert_eq!(lead.as_secs(), 300);
+}
+
+#[test]
+fn only_the_frames_of_a_node_js_program_itself_are_quoted() {
+    let mut excerpt = Excerpt::default();
+    for line in [
+        "TypeError: cart is undefined",
+        "    at order (/app/index.js:7:3)",
+        "    at next (/app/node_modules/router/index.js:1:1)",
+        "    at addChunk (node:internal/streams/readable:5:1)",
+    ] {
+        excerpt.push(line);
+    }
+    assert_eq!(
+        excerpt.lines(),
+        ["TypeError: cart is undefined", "at order (/app/index.js:7:3)"]
+    );
 }
 
 #[test]
