@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use rustix::fs::{StatVfs, StatVfsMountFlags, statvfs};
+use rustix::fs::{AtFlags, CWD, StatVfs, StatVfsMountFlags, StatxAttributes, StatxFlags, statvfs, statx};
 use shoal_engine::{ContainerRecord, MountPoint};
 use shoal_proto::model::{MountFault, MountFaultKind};
 use tokio::sync::Semaphore;
@@ -110,6 +110,9 @@ fn fault_of(mount: &MountPoint, root: &Path) -> Option<MountFaultKind> {
     {
         return Some(fault);
     }
+    if mount.writable && is_immutable(&mounted) {
+        return Some(MountFaultKind::Immutable);
+    }
     if is_deleted_socket(&mounted) {
         return Some(MountFaultKind::DeletedSocket);
     }
@@ -118,6 +121,11 @@ fn fault_of(mount: &MountPoint, root: &Path) -> Option<MountFaultKind> {
         return None;
     }
     compare_with_host(&mounted, &mount.source)
+}
+
+fn is_immutable(mounted: &Path) -> bool {
+    let file = statx(CWD, mounted, AtFlags::empty(), StatxFlags::empty());
+    file.is_ok_and(|file| file.stx_attributes.contains(StatxAttributes::IMMUTABLE))
 }
 
 fn is_deleted_socket(mounted: &Path) -> bool {

@@ -58,6 +58,8 @@ pub enum MountFaultKind {
     Removed,
     /// The mount is a Unix socket that its server has deleted, as it does when it restarts.
     DeletedSocket,
+    /// The mount should be writable, but has the attribute that `chattr +i` sets.
+    Immutable,
     #[serde(other)]
     Unknown,
 }

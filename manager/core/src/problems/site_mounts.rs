@@ -5,7 +5,7 @@ use shoal_proto::model::{LoggedError, MountFault, MountFaultKind, MountKind, Ser
 use super::check::Check;
 use super::task_fixes::{is_safe_to_paste, logs_command, restart_command};
 use super::waits::{Link, reported_tasks};
-use crate::names::{node_name, task_name};
+use crate::names::{node_name, shell_word, task_name};
 use crate::store::Tables;
 
 /// A faulty mount that explains a site's failure.
@@ -99,6 +99,14 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<Mount
                  the socket's directory instead."
             ),
         ),
+        MountFaultKind::Immutable => (
+            "has the immutable attribute, so that nobody can write there",
+            format!(
+                "Unless it guards the mount point of a missing disk, remove it on {node} with `chattr -i {}`. If it \
+                 does, mount that disk, and run {restart}.",
+                host_path(kind)
+            ),
+        ),
         MountFaultKind::Unknown => return None,
     };
     let cause = format!(
@@ -112,6 +120,16 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<Mount
         cause,
         fix,
     })
+}
+
+/// Returns the mount's path on the host as a word of a command, or else a placeholder.
+fn host_path(kind: Option<&MountKind>) -> String {
+    if let Some(MountKind::Bind { source, .. }) = kind
+        && is_safe_to_paste(source)
+    {
+        return shell_word(source);
+    }
+    "HOST_PATH".to_owned()
 }
 
 /// Returns a sentence that begins with a space. It is empty if the path cannot be pasted.

@@ -269,6 +269,11 @@ fn a_faulty_mount_is_named_in_place_of_the_error_that_it_causes() {
     for (kind, cause, command) in [
         (MountFaultKind::NoInodes, "without free inodes", "df -i /data"),
         (
+            MountFaultKind::Immutable,
+            "the immutable attribute",
+            "chattr -i HOST_PATH",
+        ),
+        (
             MountFaultKind::Replaced,
             "replaced on the host",
             "service update --force shop_db",
