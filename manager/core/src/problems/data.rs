@@ -41,6 +41,16 @@ const NOT_FOUND: &str = "404 Not Found";
 const CHECK_LOCATION: &str = "The storage may have moved, or may redirect its requests. If so, give its new address to \
     shoal backup enable, or put it in the service's label shoal.backup.to.";
 
+/// The errors for plain HTTP to a server that expects TLS, and for the reverse.
+const WRONG_SCHEME: [&str; 3] = [
+    "400 Bad Request",
+    "server gave HTTP response to HTTPS client",
+    "first record does not look like a TLS handshake",
+];
+
+const CHECK_SCHEME: &str = "The storage may have turned TLS on or off. If so, change the location between http and \
+    https, with shoal backup enable or in the service's label shoal.backup.to. Otherwise its own log may have the reason.";
+
 /// The error of restic's JSON decoder for HTML.
 const WEB_PAGE: &str = "invalid character '<'";
 
@@ -555,16 +565,25 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
         )
     } else if cause.contains(WEB_PAGE) {
         (REMOVE_SIGN_IN.to_owned(), "Then")
-    } else if failure == Some(BackupFailure::Storage) && cause.contains(UNKNOWN_HOST) {
-        (CHECK_NAME.to_owned(), "Then")
-    } else if failure == Some(BackupFailure::Storage) && cause.contains(NOT_FOUND) {
-        (format!("{CHECK_LOCATION} {CHECK_STORAGE}"), "Remove the cause, then")
     } else if failure == Some(BackupFailure::Storage) {
-        (format!("{CHECK_STORAGE} {SEE_STATUS}"), "Remove the cause, then")
+        storage_advice(cause)
     } else {
         (SEE_STATUS.to_owned(), "Remove the cause, then")
     };
     first_step + &repetition_advice(record, next)
+}
+
+/// Returns the first step after an error of restic, and the opening of the next.
+fn storage_advice(cause: &str) -> (String, &'static str) {
+    if cause.contains(UNKNOWN_HOST) {
+        (CHECK_NAME.to_owned(), "Then")
+    } else if WRONG_SCHEME.iter().any(|words| cause.contains(words)) {
+        (CHECK_SCHEME.to_owned(), "Then")
+    } else if cause.contains(NOT_FOUND) {
+        (format!("{CHECK_LOCATION} {CHECK_STORAGE}"), "Remove the cause, then")
+    } else {
+        (format!("{CHECK_STORAGE} {SEE_STATUS}"), "Remove the cause, then")
+    }
 }
 
 /// Returns the commands that repeat a failed backup and verification. `opening` begins the first sentence.

@@ -87,6 +87,10 @@ fn a_storage_that_is_not_found_may_have_moved_or_lost_its_name() {
             "The storage may have moved",
         ),
         (
+            "unexpected HTTP response (400): 400 Bad Request",
+            "The storage may have turned TLS on or off",
+        ),
+        (
             "dial tcp: lookup backups: no such host",
             "The storage's name does not resolve",
         ),
