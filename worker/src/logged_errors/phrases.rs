@@ -290,6 +290,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "certificate verify failed",
             "x509: certificate",
             "pkix path ",
+            "does not match certificate's altnames",
+            "upstream ssl certificate does not match",
             "error: self-signed certificate",
             "unable to verify the first certificate",
             "unable to get local issuer certificate",
@@ -321,6 +323,12 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "network is unreachable",
             "ehostunreach",
             "enetunreach",
+            "connect etimedout",
+            "connecttimeouterror",
+            "net::opentimeout",
+            "dial tcp *: i/o timeout",
+            "connection timed out) while connecting",
+            "connection to server at *connection timed out",
         ],
     ),
     (LoggedError::ConnectionRefused, &["connection refused", "econnrefused"]),
@@ -508,6 +516,18 @@ mod tests {
             (
                 "FileNotFoundError: [Errno 2] No usable temporary directory found in ['/tmp']",
                 Some(LoggedError::ReadOnlyFiles),
+            ),
+            (
+                "  [cause]: ConnectTimeoutError: Connect Timeout Error (attempted address: pay.test:443)",
+                Some(LoggedError::Unreachable),
+            ),
+            (
+                "upstream timed out (110: Connection timed out) while reading response header from upstream",
+                None,
+            ),
+            (
+                "Error [ERR_TLS_CERT_ALTNAME_INVALID]: Hostname/IP does not match certificate's altnames",
+                Some(LoggedError::Certificate),
             ),
             ("Generating a self-signed certificate", None),
             (

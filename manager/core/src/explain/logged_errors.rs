@@ -106,7 +106,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Unreachable => "that a server's address cannot be reached",
         LoggedError::WrongKeyType => "that a key in Redis holds another type of value than it expects",
         LoggedError::BusyScript => "that a script keeps Redis busy",
-        LoggedError::Certificate => "that a server's certificate has expired or is not trusted",
+        LoggedError::Certificate => "that a server's certificate has expired, has another name or is not trusted",
         LoggedError::AccessRule => "that the database's access rules refuse the login",
         LoggedError::Login => "that the database rejects the user name or the password",
         LoggedError::ExpiredPassword => "that the password of a database user has expired",
@@ -254,7 +254,8 @@ fn for_unreachable_server(spec: &ServiceSpec, restart: &str) -> String {
     if !spec.task.container.hosts.is_empty() {
         advice += "; if it has moved, correct the service's extra_hosts";
     }
-    advice += "; if other machines reach it, look for a missing route with ip route on the task's node";
+    advice += "; if other machines reach it, look on the task's node for a missing or wrong route, with ip route get \
+               and that address, and for a rule of its firewall";
     format!("{advice}; if it is a service that has a new task, {restart} makes the client look it up again")
 }
 
