@@ -175,7 +175,8 @@ impl Restic {
                 Ok((status, ..)) => Err(format!("restic failed ({status})")),
                 Err(error) => Err(format!("failed to read the output of restic: {error}")),
             },
-            () = stalled => Err(format!("repository {} did not respond for {} s", self.repository.location, stall.as_secs())),
+            // The storage may be silent, or restic may be repeating a request that it refuses.
+            () = stalled => Err(format!("repository {} made no progress for {} s", self.repository.location, stall.as_secs())),
         };
         let output = output.pop_back().unwrap_or_default();
         match outcome {

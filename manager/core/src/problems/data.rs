@@ -51,6 +51,12 @@ const WRONG_SCHEME: [&str; 3] = [
 const CHECK_SCHEME: &str = "The storage may have turned TLS on or off. If so, change the location between http and \
     https, with shoal backup enable or in the service's label shoal.backup.to. Otherwise its own log may have the reason.";
 
+/// How restic names the request that removes its lock.
+const LOCK_REMOVAL: &str = "Remove(<lock/";
+
+const ALLOW_DELETION: &str = "restic could not delete its lock. The storage, and any proxy in front of it, must allow the \
+    deletion of files under locks/, even if it is append-only.";
+
 /// The error of restic's JSON decoder for HTML.
 const WEB_PAGE: &str = "invalid character '<'";
 
@@ -577,6 +583,8 @@ fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> Str
 fn storage_advice(cause: &str) -> (String, &'static str) {
     if cause.contains(UNKNOWN_HOST) {
         (CHECK_NAME.to_owned(), "Then")
+    } else if cause.contains(LOCK_REMOVAL) {
+        (ALLOW_DELETION.to_owned(), "Then")
     } else if WRONG_SCHEME.iter().any(|words| cause.contains(words)) {
         (CHECK_SCHEME.to_owned(), "Then")
     } else if cause.contains(NOT_FOUND) {

@@ -76,7 +76,7 @@ fn a_full_storage_without_a_successful_backup_is_not_left_to_retention() {
 }
 
 #[test]
-fn a_storage_that_is_not_found_may_have_moved_or_lost_its_name() {
+fn the_advice_follows_the_storage_s_answer() {
     for (error, advice) in [
         (
             "Decode: invalid character '<'",
@@ -89,6 +89,10 @@ fn a_storage_that_is_not_found_may_have_moved_or_lost_its_name() {
         (
             "unexpected HTTP response (400): 400 Bad Request",
             "The storage may have turned TLS on or off",
+        ),
+        (
+            "Remove(<lock/612cd39ad3>) returned error: blob not removed, server response: 405 Not Allowed (405)",
+            "restic could not delete its lock",
         ),
         (
             "dial tcp: lookup backups: no such host",
@@ -235,7 +239,7 @@ fn a_backup_that_fails_long_after_its_disk_has_stalled_is_an_effect_of_that() {
     end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
     swarm.report(stalled_disk());
     swarm.wait(600);
-    end_jobs(&mut swarm, Err("repository r did not respond for 30 s".to_owned()));
+    end_jobs(&mut swarm, Err("repository r made no progress for 30 s".to_owned()));
     swarm.assert_outage("cannot write to its disk");
     assert!(swarm.recorded().contains(&(Rule::DataCopyProblem, true)));
 }
