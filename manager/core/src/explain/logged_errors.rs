@@ -40,8 +40,6 @@ const FOR_DEADLOCK: &str =
     "stop the job or session that changes the same rows; then make both lock them in the same order";
 const FOR_TRANSACTION_IDS: &str =
     "end the oldest transactions, drop unused replication slots, and run VACUUM in the database that the log names";
-const FOR_NAME_LOOKUP: &str = "check the name that the log shows: a service's name needs a running task on a shared \
-    network, and an outside name needs the node's name servers";
 const FOR_CONNECTION_REFUSED: &str = "check the host and the port that it connects to, that the name resolves to the right address, and that the \
     server runs; a server in another container must listen on 0.0.0.0";
 const FOR_LOGIN: &str = "make the service's password match the database's; PostgreSQL and MySQL keep their first \
@@ -194,7 +192,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::RefusedValue => FOR_REFUSED_VALUE.to_owned(),
         LoggedError::Deadlock => FOR_DEADLOCK.to_owned(),
         LoggedError::TransactionIds => FOR_TRANSACTION_IDS.to_owned(),
-        LoggedError::NameLookup => FOR_NAME_LOOKUP.to_owned(),
+        LoggedError::NameLookup => for_name_lookup(spec),
         LoggedError::ConnectionRefused => FOR_CONNECTION_REFUSED.to_owned(),
         LoggedError::Certificate => for_certificate(spec),
         LoggedError::Login => FOR_LOGIN.to_owned(),
@@ -257,6 +255,18 @@ fn for_unreachable_server(spec: &ServiceSpec, restart: &str) -> String {
     advice += "; if other machines reach it, look on the task's node for a missing or wrong route, with ip route get \
                and that address, and for a rule of its firewall";
     format!("{advice}; if it is a service that has a new task, {restart} makes the client look it up again")
+}
+
+fn for_name_lookup(spec: &ServiceSpec) -> String {
+    let servers = if spec.task.container.dns.nameservers.is_empty() {
+        "the node's name servers"
+    } else {
+        "the name servers in the service's setting dns"
+    };
+    format!(
+        "check the name that the log shows: a service's name needs a running task on a shared network, and an outside \
+         name needs {servers}"
+    )
 }
 
 fn for_certificate(spec: &ServiceSpec) -> String {
