@@ -209,7 +209,11 @@ pub(super) fn for_symptom(
             needed.push(other);
         }
     }
-    let (cause, mut fix) = unexplained(service, &needed, fault);
+    let (mut cause, mut fix) = unexplained(service, &needed, fault);
+    // The symptom names the node of a proxy, at which the reader would otherwise look.
+    if let [node] = Vec::from_iter(live_nodes(tables, service))[..] {
+        cause = format!("{cause} The site runs on {}.", node_name(tables, node));
+    }
     if let Some(advice) = host_gateway_advice(tables, service) {
         fix = format!("{fix} {advice}");
     }
