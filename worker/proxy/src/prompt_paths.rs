@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use hyper::Method;
 
-use crate::limits::{ABANDONED_AFTER, ABANDONED_IN_A_ROW, PAGE_KEPT_FOR, PROMPT_PATHS_MAX};
+use crate::limits::{
+    ABANDONED_IN_A_ROW, ABANDONED_IN_SILENCE_AFTER, PAGE_KEPT_FOR, PROMPT_PATHS_MAX, SILENCE_BEFORE_REQUEST,
+};
 
 /// The hash of a method and a URL without its query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,44 +38,61 @@ struct Path {
     id: PathId,
     /// No other path takes the slot before this time.
     kept_until: Instant,
-    /// The path counts as a long poll until this time, because it has answered slowly.
-    slow_until: Instant,
-    /// The requests that were abandoned since the last answer.
+    answered_at: Instant,
+    prompt_answers: u64,
+    slow_answers: u64,
+    /// The requests that began well after the last answer, and were abandoned.
     abandoned: u32,
+}
+
+impl Path {
+    fn new(id: PathId, now: Instant) -> Self {
+        Self {
+            id,
+            kept_until: now,
+            answered_at: now,
+            prompt_answers: 0,
+            slow_answers: 0,
+            abandoned: 0,
+        }
+    }
 }
 
 impl PromptPaths {
     /// Records that a task has answered after `time`.
     pub(crate) fn add_answer(&mut self, id: PathId, time: Duration, now: Instant) {
-        let new = || Path {
-            id,
-            kept_until: now,
-            slow_until: now,
-            abandoned: 0,
-        };
         let is_known = self.slots.get(&id.slot()).is_some_and(|path| path.id == id);
-        let path = self.slots.entry(id.slot()).or_insert_with(new);
+        let path = self.slots.entry(id.slot()).or_insert_with(|| Path::new(id, now));
         if is_known {
             path.kept_until = now + PAGE_KEPT_FOR;
         } else if now >= path.kept_until {
-            *path = new();
+            *path = Path::new(id, now);
         } else {
             return;
         }
+        path.answered_at = now;
         path.abandoned = 0;
-        if time >= ABANDONED_AFTER {
-            path.slow_until = now + PAGE_KEPT_FOR;
+        if time < ABANDONED_IN_SILENCE_AFTER {
+            path.prompt_answers += 1;
+        } else {
+            path.slow_answers += 1;
         }
     }
 
-    /// Records that a client has given up waiting, and returns whether that shows that the path hangs.
-    pub(crate) fn add_abandoned(&mut self, id: PathId, now: Instant) -> bool {
+    /// Records that the client of a request from `start` has given up, and returns whether the path hangs.
+    pub(crate) fn add_abandoned(&mut self, id: PathId, start: Instant) -> bool {
         let Some(path) = self.slots.get_mut(&id.slot()).filter(|path| path.id == id) else {
             return false;
         };
-        path.kept_until = now + PAGE_KEPT_FOR;
+        // A long poll begins as soon as its handshake or the previous poll has been answered.
+        if start <= path.answered_at + SILENCE_BEFORE_REQUEST {
+            return false;
+        }
+        path.kept_until = start + PAGE_KEPT_FOR;
         path.abandoned = path.abandoned.saturating_add(1);
-        path.abandoned >= ABANDONED_IN_A_ROW && now >= path.slow_until
+        // Without a handshake, it differs only in its many slow answers.
+        let is_usually_prompt = path.prompt_answers > path.slow_answers;
+        is_usually_prompt && path.abandoned >= ABANDONED_IN_A_ROW
     }
 }
 
@@ -82,13 +101,15 @@ mod tests {
     use super::*;
 
     const PROMPTLY: Duration = Duration::from_millis(20);
+    const SLOWLY: Duration = Duration::from_secs(25);
+    const MINUTE: Duration = Duration::from_mins(1);
 
     fn post(path: &str) -> PathId {
         PathId::new(&Method::POST, &format!("https://shop.test{path}"))
     }
 
-    fn abandon_thrice(paths: &mut PromptPaths, id: PathId, now: Instant) -> [bool; 3] {
-        [(); 3].map(|()| paths.add_abandoned(id, now))
+    fn abandon_thrice(paths: &mut PromptPaths, id: PathId, start: Instant) -> [bool; 3] {
+        [(); 3].map(|()| paths.add_abandoned(id, start))
     }
 
     #[test]
@@ -97,10 +118,19 @@ mod tests {
         let mut paths = PromptPaths::default();
         let order = post("/order");
         assert_eq!(abandon_thrice(&mut paths, order, now), [false; 3], "it is unknown");
-        for _ in 0..2 {
-            paths.add_answer(order, PROMPTLY, now);
-            assert_eq!(abandon_thrice(&mut paths, order, now), [false, false, true]);
+        for time in [PROMPTLY, PROMPTLY, SLOWLY] {
+            paths.add_answer(order, time, now);
+            assert_eq!(abandon_thrice(&mut paths, order, now + MINUTE), [false, false, true]);
         }
+    }
+
+    #[test]
+    fn the_polls_that_follow_a_handshake_do_not_hang() {
+        let now = Instant::now();
+        let mut paths = PromptPaths::default();
+        let poll = post("/socket.io/");
+        paths.add_answer(poll, PROMPTLY, now);
+        assert_eq!(abandon_thrice(&mut paths, poll, now + PROMPTLY), [false; 3]);
     }
 
     #[test]
@@ -108,9 +138,9 @@ mod tests {
         let now = Instant::now();
         let mut paths = PromptPaths::default();
         let poll = post("/poll");
-        paths.add_answer(poll, Duration::from_secs(25), now);
+        paths.add_answer(poll, SLOWLY, now);
         paths.add_answer(poll, PROMPTLY, now);
-        assert_eq!(abandon_thrice(&mut paths, poll, now), [false; 3]);
+        assert_eq!(abandon_thrice(&mut paths, poll, now + MINUTE), [false; 3]);
     }
 
     #[test]
@@ -123,7 +153,7 @@ mod tests {
         for item in 0..10 * PROMPT_PATHS_MAX {
             paths.add_answer(post(&format!("/items/{item}")), PROMPTLY, now);
         }
-        assert_eq!(abandon_thrice(&mut paths, order, now), [false, false, true]);
+        assert_eq!(abandon_thrice(&mut paths, order, now + MINUTE), [false, false, true]);
         assert!(paths.slots.len() as u64 <= PROMPT_PATHS_MAX);
     }
 }

@@ -238,7 +238,7 @@ impl Record {
         if time < ABANDONED_IN_SILENCE_AFTER {
             return false;
         }
-        lock(&route.prompt_paths).add_abandoned(PathId::new(&self.method, &self.url), self.start + time)
+        lock(&route.prompt_paths).add_abandoned(PathId::new(&self.method, &self.url), self.start)
     }
 
     /// Counts a request that took `time`, for its route and its task.
@@ -343,8 +343,9 @@ mod tests {
     fn a_script_s_orders_count_when_they_hang_while_other_paths_answer() {
         let route = Counters::new("web", "https://a.test".to_owned());
         let task = Counters::new("web", "task".to_owned());
-        let post = |path: &str| Record {
-            start: Instant::now(),
+        let first_start = Instant::now();
+        let post = |path: &str, second: u64| Record {
+            start: first_start + Duration::from_secs(second),
             client: IpAddr::from([192, 0, 2, 1]),
             method: Method::POST,
             url: format!("https://a.test{path}"),
@@ -356,11 +357,11 @@ mod tests {
             failed: Vec::new(),
         };
         let left = StatusCode::from_u16(CLIENT_LEFT).unwrap();
-        post("/order").count(StatusCode::CREATED, Duration::from_millis(5));
-        for _ in 0..5 {
-            post("/cart").count(StatusCode::OK, Duration::from_millis(5));
-            post("/order").count(left, Duration::from_secs(5));
-            post("/poll").count(left, Duration::from_secs(30));
+        post("/order", 0).count(StatusCode::CREATED, Duration::from_millis(5));
+        for second in 20..25 {
+            post("/cart", second).count(StatusCode::OK, Duration::from_millis(5));
+            post("/order", second).count(left, Duration::from_secs(5));
+            post("/poll", second).count(left, Duration::from_secs(30));
         }
         assert_eq!(route.read().unwrap().abandoned, 3);
     }
