@@ -185,6 +185,8 @@ pub(super) const MAIN_CLIENT_CONNECTIONS_MIN: u32 = 10;
 pub(super) const WAIT_MIN: Duration = Duration::from_secs(1);
 /// Data that a program sends this soon after a request has arrived is taken to be for that request.
 pub(super) const FORWARDING_TIME: Duration = Duration::from_millis(50);
+/// The most segments that a server sends for a TLS handshake, with a long chain and its session tickets.
+pub(super) const HANDSHAKE_SEGMENTS_MAX: u32 = 8;
 /// The time after which a server that has no answer yet acknowledges a request. Linux waits 40 to 200 ms, and RFC 9293
 /// allows 500. An acknowledgement that comes later belongs to a keepalive probe.
 pub(super) const DELAYED_ACK: std::ops::RangeInclusive<Duration> =

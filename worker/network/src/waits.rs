@@ -12,7 +12,7 @@ use std::time::Duration;
 use shoal_proto::model::{MainClient, PeerWait};
 
 use crate::firewall::ResolverPorts;
-use crate::limits::{DELAYED_ACK, FORWARDING_TIME, MAIN_CLIENT_CONNECTIONS_MIN, WAIT_MIN};
+use crate::limits::{DELAYED_ACK, FORWARDING_TIME, HANDSHAKE_SEGMENTS_MAX, MAIN_CLIENT_CONNECTIONS_MIN, WAIT_MIN};
 use crate::netlink::{Sockets, TcpConnection};
 
 const DNS_PORT: u16 = 53;
@@ -116,13 +116,15 @@ fn is_name_server(peer: SocketAddr) -> bool {
 fn client_wait(connection: &TcpConnection) -> Option<Duration> {
     let waited = connection.since_data_received;
     let is_unanswered = !connection.has_sent_data || waited < connection.since_data_sent;
-    (connection.has_received_data && is_unanswered).then_some(waited)
+    (connection.segments_received > 0 && is_unanswered).then_some(waited)
 }
 
 /// Returns whether the container passes each request on over this one connection, as Redis clients for Node.js do, and
 /// has had no answer since the first. `requests` are the waits of its own clients.
 fn is_stalled_pipeline(connection: &TcpConnection, requests: &[Duration], longest: Duration) -> bool {
-    let is_silent = connection.has_received_data && connection.since_data_received >= longest;
+    // A server that only collects logs never answers.
+    let used_to_answer = connection.segments_received > HANDSHAKE_SEGMENTS_MAX;
+    let is_silent = used_to_answer && connection.since_data_received >= longest;
     let follows = |waited: &Duration| waited.abs_diff(connection.since_data_sent) <= FORWARDING_TIME;
     awaits_answer(connection) && is_silent && requests.iter().any(follows)
 }
@@ -132,7 +134,7 @@ fn awaits_answer(connection: &TcpConnection) -> bool {
     if !connection.has_sent_data {
         return false;
     }
-    if !connection.has_received_data || connection.since_data_sent < connection.since_data_received {
+    if connection.segments_received == 0 || connection.since_data_sent < connection.since_data_received {
         return true;
     }
     // Data in both directions within one jiffy is either a request and its answer, or an answer and the next request.
@@ -160,7 +162,7 @@ mod tests {
             since_data_received: Duration::from_millis(received),
             since_ack_received: Duration::from_millis(acknowledged),
             has_sent_data: true,
-            has_received_data: true,
+            segments_received: 100,
         }
     }
 
@@ -220,8 +222,13 @@ mod tests {
 
     #[test]
     fn one_connection_can_carry_the_requests_of_all_clients() {
+        let after_handshake = TcpConnection {
+            segments_received: 3,
+            ..outgoing(290, 60_000, 250)
+        };
         for (case, connection, is_wait) in [
             ("a command for the latest request", outgoing(290, 60_000, 250), true),
+            ("a log line for it over TLS", after_handshake, false),
             ("a log line in between", outgoing(2000, 60_000, 1960), false),
             ("a server that still answers", outgoing(290, 2000, 250), false),
         ] {

@@ -146,7 +146,8 @@ pub(crate) struct TcpConnection {
     pub(crate) since_data_received: Duration,
     pub(crate) since_ack_received: Duration,
     pub(crate) has_sent_data: bool,
-    pub(crate) has_received_data: bool,
+    /// The number of segments with data that it has received.
+    pub(crate) segments_received: u32,
 }
 
 impl Sockets {
@@ -269,7 +270,7 @@ impl SocketMessage {
             since_data_received: time(LAST_DATA_RECEIVED)?,
             since_ack_received: time(LAST_ACK_RECEIVED)?,
             has_sent_data: number(DATA_SEGMENTS_OUT)? > 0,
-            has_received_data: number(DATA_SEGMENTS_IN)? > 0,
+            segments_received: number(DATA_SEGMENTS_IN)?,
         })
     }
 
