@@ -198,9 +198,9 @@ pub(super) enum SharedCause {
     RemovedService(String),
     /// Several services on the node may not open their files, as after a `chown` of all volumes.
     FilePermissions(NodeId),
-    /// Several services of the stack log this error of a database.
-    LoggedError {
-        stack: String,
+    /// Several clients of these servers log this error. A log does not tell which server gave it.
+    DatabaseError {
+        servers: Vec<ServiceId>,
         error: LoggedError,
     },
     Shutdown(NodeId),

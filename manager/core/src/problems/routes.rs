@@ -14,7 +14,7 @@ use super::error_remedies::with_remedy;
 use super::route_causes::{disk_suspects, likely_cause, short_timeout};
 use super::route_labels::removed_certificate;
 use super::route_start::failing_since;
-use super::shared_causes::{relate_to_logged_error, relate_to_overlay, relate_to_removal, repair};
+use super::shared_causes::{relate_to_database, relate_to_overlay, relate_to_removal, repair};
 use super::sign_in::{sign_in_of, without_sign_in};
 use super::site_logs::own_error;
 use super::task_fixes::logs_command;
@@ -147,7 +147,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     if !has_own_cause && !lacks_sign_in && !is_refused {
         relate_to_nodes(tables, observed, finding, service, &dependencies, since);
     }
-    relate_to_logged_error(finding, service, logged_error);
+    relate_to_database(tables, finding, service, logged_error);
     // A site with several names gives one message.
     finding.suspects.extend(route_suspects(tables, service));
     finding.expected_until = release_until.unwrap_or_default();

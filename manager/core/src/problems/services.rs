@@ -158,7 +158,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     {
         shared_causes::relate_to_registry(finding, task);
         shared_causes::relate_to_permissions(finding, task);
-        shared_causes::relate_to_logged_error(finding, service, last_logged_error(task));
+        shared_causes::relate_to_database(tables, finding, service, last_logged_error(task));
     }
     // If the service has run out of memory, that also explains why it is near its memory limit.
     let oom_problem = has_kills.then_some(Key::new(Subject::Service(id), AVAILABILITY));

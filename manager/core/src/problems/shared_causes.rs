@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use shoal_proto::model::{Availability, LoggedError, Node, NodeState, Rule, Service, Task, TaskState, Timestamp};
 
 use super::check::{AVAILABILITY, Finding, SharedCause, family};
-use super::dependencies::missing_dependency;
+use super::dependencies::{declares, missing_dependency, names_host};
 use super::slots::may_quote_environment;
 use super::task_fixes::is_safe_to_paste;
 use crate::limits::{FIREWALL_PEERS_NAMED_MAX, ROUTE_RELEASE_SUSPECTED};
@@ -87,16 +87,34 @@ pub(super) fn relate_to_permissions(finding: &mut Finding, task: &Task) {
     }
 }
 
-/// Relates the service's failure to those of its stack that log the same error of a database, unless another cause is
+/// Relates the service's failure to those that log the same error and use the same databases, unless another cause is
 /// known.
-pub(super) fn relate_to_logged_error(finding: &mut Finding, service: &Service, error: Option<LoggedError>) {
-    if finding.shared.is_none()
-        && repair(finding).is_none()
-        && let Some(error) = error.filter(|error| error.is_of_database())
-        && let Some(stack) = service.spec.stack()
+pub(super) fn relate_to_database(
+    tables: &Tables,
+    finding: &mut Finding,
+    service: &Service,
+    error: Option<LoggedError>,
+) {
+    let Some(error) = error.filter(|error| error.is_of_database()) else {
+        return;
+    };
+    if finding.shared.is_some() || repair(finding).is_some() {
+        return;
+    }
+    let mut servers = Vec::new();
+    for other in service
+        .spec
+        .stack()
+        .into_iter()
+        .flat_map(|stack| tables.stack_services(stack))
     {
-        let stack = stack.to_owned();
-        finding.shared = Some(SharedCause::LoggedError { stack, error });
+        let is_used = declares(service, other) || names_host(&service.spec, &other.spec);
+        if is_used && other.id != service.id && !other.spec.mode.is_job() && tables.route_spec(other.id).is_none() {
+            servers.push(other.id);
+        }
+    }
+    if !servers.is_empty() {
+        finding.shared = Some(SharedCause::DatabaseError { servers, error });
     }
 }
 

@@ -100,11 +100,23 @@ fn report_failure(swarm: &mut Swarm, logs: &[(&str, LoggedError)], mount_fault: 
 }
 
 #[test]
-fn a_worker_and_its_site_give_one_message_only_for_the_same_error_of_a_database() {
-    for (error_of_site, messages) in [(LoggedError::ReadOnlyDatabase, 1), (LoggedError::Schema, 2)] {
+fn a_worker_and_its_site_give_one_message_only_for_the_same_error_of_the_same_database() {
+    for (error_of_site, database_of_site, messages) in [
+        (LoggedError::ReadOnlyDatabase, "db", 1),
+        (LoggedError::ReadOnlyDatabase, "archive", 2),
+        (LoggedError::Schema, "db", 2),
+    ] {
         let mut swarm = Swarm::new();
-        swarm.create(probed(on_manager(in_stack("shop", "web", service("web", 1)))));
-        let worker = in_stack("shop", "worker", service("worker", 1));
+        let client = |name: &str, database: &str| {
+            let mut spec = on_manager(in_stack("shop", name, service(name, 1)));
+            spec.task.container.env.push(format!("DATABASE_HOST={database}"));
+            spec
+        };
+        for name in ["db", "archive"] {
+            swarm.create(in_stack("shop", name, service(name, 1)));
+        }
+        swarm.create(probed(client("web", database_of_site)));
+        let worker = client("worker", "db");
         swarm.create(labelled("depends-on", "web", worker));
         swarm.wait(1000);
         swarm.crashing_image = Some("worker");
