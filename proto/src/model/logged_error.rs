@@ -37,6 +37,8 @@ pub enum LoggedError {
     ConnectionRefused,
     Unreachable,
     Certificate,
+    /// A server's certificate is for another host name.
+    CertificateName,
     Login,
     /// PostgreSQL tells this only to its own log. Its client sees a wrong password.
     ExpiredPassword,

@@ -284,14 +284,23 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
     ),
     (LoggedError::CacheFull, &["command not allowed when used memory"]),
     (
+        LoggedError::CertificateName,
+        &[
+            "certificate verify failed: hostname mismatch",
+            "does not match certificate's altnames",
+            "upstream ssl certificate does not match",
+            "x509: certificate is valid for ",
+            "no alternative certificate subject name matches",
+            "server certificate for *does not match host name",
+        ],
+    ),
+    (
         LoggedError::Certificate,
         &[
             "certificate has expired",
             "certificate verify failed",
             "x509: certificate",
             "pkix path ",
-            "does not match certificate's altnames",
-            "upstream ssl certificate does not match",
             "error: self-signed certificate",
             "unable to verify the first certificate",
             "unable to get local issuer certificate",
@@ -527,7 +536,7 @@ mod tests {
             ),
             (
                 "Error [ERR_TLS_CERT_ALTNAME_INVALID]: Hostname/IP does not match certificate's altnames",
-                Some(LoggedError::Certificate),
+                Some(LoggedError::CertificateName),
             ),
             ("Generating a self-signed certificate", None),
             (

@@ -42,6 +42,8 @@ const FOR_TRANSACTION_IDS: &str =
     "end the oldest transactions, drop unused replication slots, and run VACUUM in the database that the log names";
 const FOR_CONNECTION_REFUSED: &str = "check the host and the port that it connects to, that the name resolves to the right address, and that the \
     server runs; a server in another container must listen on 0.0.0.0";
+const FOR_CERTIFICATE_NAME: &str = "check the host name that the program calls, and its DNS record; if both are right, \
+    have the server's owner add that name to its certificate";
 const FOR_LOGIN: &str = "make the service's password match the database's; PostgreSQL and MySQL keep their first \
     password until ALTER USER changes it, whatever their variables say";
 const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the expiry for the user that the log names: \
@@ -104,7 +106,8 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Unreachable => "that a server's address cannot be reached",
         LoggedError::WrongKeyType => "that a key in Redis holds another type of value than it expects",
         LoggedError::BusyScript => "that a script keeps Redis busy",
-        LoggedError::Certificate => "that a server's certificate has expired, has another name or is not trusted",
+        LoggedError::Certificate => "that a server's certificate has expired or is not trusted",
+        LoggedError::CertificateName => "that a server's certificate is for another host name",
         LoggedError::AccessRule => "that the database's access rules refuse the login",
         LoggedError::Login => "that the database rejects the user name or the password",
         LoggedError::ExpiredPassword => "that the password of a database user has expired",
@@ -195,6 +198,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::NameLookup => for_name_lookup(spec),
         LoggedError::ConnectionRefused => FOR_CONNECTION_REFUSED.to_owned(),
         LoggedError::Certificate => for_certificate(spec),
+        LoggedError::CertificateName => FOR_CERTIFICATE_NAME.to_owned(),
         LoggedError::Login => FOR_LOGIN.to_owned(),
         LoggedError::ExpiredPassword => FOR_EXPIRED_PASSWORD.to_owned(),
         LoggedError::AccessRule => FOR_ACCESS_RULE.to_owned(),
@@ -285,7 +289,7 @@ fn for_certificate(spec: &ServiceSpec) -> String {
     };
     format!(
         "if that server has a new CA, add it to the file of CAs that the program uses, which is {place}, and deploy \
-         it; if the server's certificate has expired, or lacks its name or its intermediate, have that corrected; \
+         it; if the server's certificate has expired, or lacks its intermediate, have that corrected; \
          also check the node's clock"
     )
 }
