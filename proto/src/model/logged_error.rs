@@ -18,6 +18,8 @@ pub enum LoggedError {
     NoSpace,
     ReadOnlyFiles,
     FilePermission,
+    /// The error EPERM, which a missing capability or an immutable file causes.
+    NotPermitted,
     /// A program refuses a private key that other users may read.
     KeyFileMode,
     /// Either the ephemeral ports are used up, or the program binds to an address that it does not have.

@@ -380,6 +380,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "data directory *has wrong ownership",
         ],
     ),
+    (LoggedError::NotPermitted, &["operation not permitted"]),
     (
         LoggedError::MissingSecret,
         &["/run/secrets/*no such file", "no such file or directory*/run/secrets/"],

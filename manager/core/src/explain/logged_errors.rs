@@ -19,6 +19,8 @@ const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, 
 const FOR_FILE_PERMISSION: &str = "correct the owner or the mode of the file that the log names, with chown or \
     chmod on its node; if a whole volume has lost its owner, run chown -R with the program's user ID on the \
     Mountpoint that shoal volume inspect shows there";
+const FOR_NOT_PERMITTED: &str = "if the log names a file, check its owner, and its attributes with lsattr on its node; \
+    otherwise the service may lack a capability, which cap_add gives it";
 const FOR_KEY_FILE_MODE: &str = "if the file is a secret, give it mode: 0400 and the uid of the program's user in the \
     service's secrets, and deploy it; otherwise run chmod 600 on the file";
 const FOR_ADDRESS_IN_USE: &str =
@@ -81,6 +83,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::NoSpace => "a full disk or tmpfs",
         LoggedError::ReadOnlyFiles => "a write to a read-only file system",
         LoggedError::FilePermission => "a denied permission",
+        LoggedError::NotPermitted => "an operation that the kernel does not permit",
         LoggedError::KeyFileMode => "that it refuses a private key which other users may read",
         LoggedError::LocalAddress => "that no local address or port is available",
         LoggedError::AddressInUse => "that its port is already in use",
@@ -182,6 +185,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::WebServerLimit => FOR_WEB_SERVER_LIMIT.to_owned(),
         LoggedError::SharedMemory => FOR_SHARED_MEMORY.to_owned(),
         LoggedError::FilePermission => FOR_FILE_PERMISSION.to_owned(),
+        LoggedError::NotPermitted => FOR_NOT_PERMITTED.to_owned(),
         LoggedError::KeyFileMode => FOR_KEY_FILE_MODE.to_owned(),
         LoggedError::AddressInUse => FOR_ADDRESS_IN_USE.to_owned(),
         LoggedError::PrivilegedPort => FOR_PRIVILEGED_PORT.to_owned(),

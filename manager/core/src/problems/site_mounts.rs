@@ -18,7 +18,12 @@ pub(super) struct MountCause {
 /// Returns whether the error in a log only follows from the mount's fault.
 pub(super) fn is_effect_of(fault: MountFaultKind, error: Option<LoggedError>) -> bool {
     let is_failed_write = matches!(error, Some(LoggedError::NoSpace | LoggedError::ReadOnlyFiles));
-    is_failed_write || (fault == MountFaultKind::DeletedSocket && error == Some(LoggedError::ConnectionRefused))
+    let is_own_error = matches!(
+        (fault, error),
+        (MountFaultKind::DeletedSocket, Some(LoggedError::ConnectionRefused))
+            | (MountFaultKind::Immutable, Some(LoggedError::NotPermitted))
+    );
+    is_failed_write || is_own_error
 }
 
 /// `servers` are services of the site's own stack, whose viewers may learn their state.
@@ -99,6 +104,8 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<Mount
                  the socket's directory instead."
             ),
         ),
+        // The attribute may protect files that the program only reads.
+        MountFaultKind::Immutable if link.activity.logged_error != Some(LoggedError::NotPermitted) => return None,
         MountFaultKind::Immutable => (
             "has the immutable attribute, so that nobody can write there",
             format!(

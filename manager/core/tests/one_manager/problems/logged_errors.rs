@@ -281,11 +281,6 @@ fn a_faulty_mount_is_named_in_place_of_the_error_that_it_causes() {
     for (kind, cause, command) in [
         (MountFaultKind::NoInodes, "without free inodes", "df -i /data"),
         (
-            MountFaultKind::Immutable,
-            "the immutable attribute",
-            "chattr -i HOST_PATH",
-        ),
-        (
             MountFaultKind::Replaced,
             "replaced on the host",
             "service update --force shop_db",
@@ -455,4 +450,17 @@ fn a_wrong_setting_in_a_volume_is_not_blamed_on_another_service_s_release() {
     let fix = &swarm.announced()[0].problem.fix;
     assert!(!fix.contains("rollback"), "{fix}");
     assert!(fix.contains("`shoal service run -it --entrypoint sh shop_db`"), "{fix}");
+}
+
+#[test]
+fn an_immutable_mount_is_blamed_only_if_the_task_complains() {
+    let fault = MountFault {
+        target: "/data".to_owned(),
+        kind: MountFaultKind::Immutable,
+    };
+    for (error, is_blamed) in [(LoggedError::NotPermitted, true), (LoggedError::Lock, false)] {
+        let problem = fail_after(|_| {}, &[("shop_web", error)], Some(&fault));
+        assert_eq!(problem.fix.contains("`chattr -i "), is_blamed, "{problem:?}");
+        assert_eq!(problem.cause.contains("reports"), !is_blamed, "{problem:?}");
+    }
 }
