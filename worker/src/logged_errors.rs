@@ -44,8 +44,11 @@ impl ErrorWatch {
     /// Blocks.
     pub(crate) fn read(&mut self, log: &Path, now: Timestamp) -> Option<LoggedError> {
         let mut errors = Vec::new();
-        for record in read_log_end(log, LOGGED_ERROR_BYTES).unwrap_or_default() {
-            if let Some(error) = recognize(&String::from_utf8_lossy(&record.line)) {
+        let records = read_log_end(log, LOGGED_ERROR_BYTES).unwrap_or_default();
+        for (index, record) in records.iter().enumerate() {
+            if let Some(error) = recognize(&String::from_utf8_lossy(&record.line))
+                && !is_handled_import(error, &records[index + 1..])
+            {
                 errors.push((error, now.since(record.time)));
             }
         }
@@ -96,6 +99,13 @@ impl ErrorWatch {
         let (error, _) = counts.into_iter().max_by_key(rank)?;
         Some(error)
     }
+}
+
+/// Returns whether Python has caught the error of an import, as it does for an optional module. `later` follow its line.
+fn is_handled_import(error: LoggedError, later: &[LogRecord]) -> bool {
+    let mut lines = later.iter().map(|record| record.line.trim_ascii());
+    let next = lines.find(|line| !line.is_empty()).unwrap_or_default();
+    error == LoggedError::MissingCode && next.starts_with(b"During handling of the above exception")
 }
 
 /// An error that many other lines have followed did not end the program. The lines of a stack trace do not count.
@@ -157,6 +167,14 @@ mod tests {
         assert_eq!(last_error(&lines(retried)), None);
         let wrapped = "TypeError: fetch failed\n    at main\n  [cause]: Error: getaddrinfo ENOTFOUND api\n}";
         assert_eq!(last_error(&lines(wrapped)), Some(LoggedError::NameLookup));
+    }
+
+    #[test]
+    fn an_optional_module_is_not_missing() {
+        let handled = lines("\nDuring handling of the above exception, another exception occurred:");
+        assert!(is_handled_import(LoggedError::MissingCode, &handled));
+        assert!(!is_handled_import(LoggedError::ConnectionRefused, &handled));
+        assert!(!is_handled_import(LoggedError::MissingCode, &lines("GET / 500")));
     }
 
     #[test]
