@@ -174,7 +174,10 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::PoolExhausted => {
             format!("free the pool with {restart}; then look for a leak or slow queries, or enlarge the pool")
         }
-        LoggedError::ClosedConnection => format!("make it connect again with {restart}"),
+        LoggedError::ClosedConnection => format!(
+            "make it connect again with {restart}; the server's log may say why it closed the connection, as after an \
+             idle timeout; the failure returns until you remove that cause, or the program reconnects by itself"
+        ),
         LoggedError::AbortedTransaction => format!(
             "give it new connections with {restart}; then look further back in the log for the statement that failed \
              first, and make the program roll back after an error"
