@@ -382,6 +382,13 @@ fn follows_node_loss(tables: &Tables, url: &str) -> bool {
 /// Returns the cause and the fix for the site's own release. One that minutes without errors have followed is no cause.
 /// Its rollback remains the last resort, because the leader cannot tell whether the site had visitors in that time.
 fn release_lead(release: Suspicion, onset: Timestamp) -> Option<(String, String)> {
+    if release.explains(onset) && release.has_command {
+        let fix = format!(
+            "{} Read on only if that does not help, or you need the change.",
+            release.fix
+        );
+        return Some((release.cause, fix));
+    }
     if release.explains(onset) {
         return Some((release.cause, release.fix));
     }
