@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 /// Begins the status message of a node in maintenance once its host can go down. Like a reason's name, it never changes.
 pub const READY_TO_REBOOT: &str = "ready to reboot";
 
+/// Part of a backup's warning, and of its problem, if it has found much less data than the one before. It never changes.
+pub const DATA_SHRUNK: &str = "shrunk to half or less";
+
 /// Why a task is held back or has been stopped, or why a task whose container runs is not ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -21,6 +21,7 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use shoal_proto::model::{BackupRecord, DataJobId, DataJobSuccess, DataWork, Repository, Timestamp, Tree};
 use shoal_syntax::human::byte_size;
+use shoal_syntax::reason::DATA_SHRUNK;
 use shoal_syntax::restic_errors::says_repository_is_missing;
 use shoal_transfer::{Receiver, Replica, Sink, Size, Snapshotter, check_space, measure};
 use time::OffsetDateTime;
@@ -398,7 +399,7 @@ impl BackupRun<'_> {
         if let Some(kept) = previous.or_else(|| history::open_shrink(&self.earlier, tags, upload.bytes, upload.time)) {
             success.shrunk_since = Some(kept.time);
             success.warn(&format!(
-                "the data has shrunk to half or less, from {} to {}, so retention keeps the last larger backup for good",
+                "the data has {DATA_SHRUNK}, from {} to {}, so retention keeps the last larger backup for good",
                 byte_size(kept.bytes().unwrap_or_default()),
                 byte_size(upload.bytes)
             ));

@@ -312,14 +312,10 @@ pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
     if let Some(problem) = worst
         && !add_intact_copy_problem(check, &problem)
     {
-        let has_succeeded = problem.fault == Some(BackupFault::Warned);
-        let shrink = intact_copies::earlier_shrink(problem.record);
+        let record = problem.record;
         add_copy_problem(check, service, problem);
-        if !has_succeeded
-            && let Some((cause, fix)) = shrink
-            && let Some(finding) = check.findings.last_mut()
-        {
-            finding.add_likely_cause(cause, &fix);
+        if let Some(finding) = check.findings.last_mut() {
+            intact_copies::announce_failure_after_shrink(tables, finding, record);
         }
     }
     if let Some((record, description)) = failed_drill {
@@ -602,6 +598,9 @@ fn repetition_advice(record: &BackupRecord, opening: &str) -> String {
         record.subject()
     };
     let mut advice = format!(" {opening} run `shoal backup create {target}`.");
+    if let Some(restore) = intact_copies::restore_after_shrink(record) {
+        advice = format!(" {restore}{advice}");
+    }
     let verification = record.outcomes.get(&Activity::Verify);
     if verification.is_some_and(|outcome| outcome.failures > 0) {
         advice += &format!(

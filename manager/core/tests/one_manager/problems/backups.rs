@@ -184,9 +184,18 @@ fn a_failed_backup_does_not_hide_that_the_data_has_shrunk() {
         let problem = &swarm.list(ActorKind::Host, None)[0].problem;
         assert!(problem.cause.contains("connection refused"), "{problem:#?}");
         assert!(problem.cause.contains("had shrunk"), "{problem:#?}");
+        let (before_backup, _) = problem.fix.split_once("backup create").unwrap();
         let restore = "shoal backup restore shop_db.1 --at 2020-09-13T12:26:40Z";
-        assert_eq!(problem.fix.split('`').nth(1), Some(restore), "{problem:#?}");
+        assert!(before_backup.contains(restore), "{problem:#?}");
     }
+    let records = swarm.records(false);
+    let mut titles: Vec<&str> = records.iter().map(|record| record.problem.title.as_str()).collect();
+    titles.sort_unstable();
+    let expected = [
+        "The backup of shop_db.1 has failed",
+        "The data of shop_db.1 has shrunk to half or less",
+    ];
+    assert_eq!(titles, expected, "each is announced once");
 }
 
 #[test]
