@@ -7,6 +7,7 @@ use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::escape;
 use shoal_console::streams::note;
+use shoal_syntax::reason::DATA_SHRUNK;
 
 use super::watch::follow;
 use super::{SWARM_PATH, coverage, fetch_status, service_path};
@@ -25,7 +26,7 @@ pub(super) async fn run(client: &Client, wait: &WaitFlags) -> Result<(), Error> 
     let mut errors = Vec::new();
     for (service, has_data) in has_data_by_service {
         match back_up_replicas(client, &service, &before, wait).await {
-            Ok(()) => {}
+            Ok(()) => warn_of_shrunk_data(&service, &before),
             Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
             // Such a service is tried too, because its first task may have just started.
             Err(Error::Api { message, .. }) if !has_data => note(&escape::line(&format!("WARNING: {message}"))),
@@ -35,6 +36,19 @@ pub(super) async fn run(client: &Client, wait: &WaitFlags) -> Result<(), Error> 
     errors.extend(back_up(client, SWARM_PATH, wait).await.err());
     errors.extend(coverage::report(client, wait.quiet).await.err());
     Error::all(errors)
+}
+
+/// A manual backup ends the alert about shrunken data, which the user has not asked for by naming the service.
+fn warn_of_shrunk_data(service: &str, before: &[BackupStatus]) {
+    for slot in before.iter().filter(|slot| slot.service == service) {
+        if slot.problems.iter().any(|problem| problem.contains(DATA_SHRUNK)) {
+            let subject = &slot.subject;
+            note(&escape::line(&format!(
+                "WARNING: the data of {subject} had {DATA_SHRUNK}, and this backup ends the alert about that. If data \
+                 is missing, restore the backup that `shoal backup ls {subject}` lists as kept."
+            )));
+        }
+    }
 }
 
 /// Backs up a service, and then the replicas that this has left out because they were scaled away.

@@ -65,7 +65,7 @@ impl Item {
     pub fn new(problem: &Problem, end: Option<ProblemEnd>, affected: Vec<String>) -> Self {
         let is_resolved = end.is_some() && !problem.rule.is_event();
         let fix = if is_resolved {
-            fix_after_repair(&problem.fix)
+            fix_after_repair(problem)
         } else {
             &problem.fix
         };

@@ -10,6 +10,7 @@ use shoal_proto::model::{
     Timestamp,
 };
 use shoal_syntax::label::{BACKUP_COMMAND, STANDBY};
+use shoal_syntax::reason::DATA_SHRUNK;
 
 use super::assignments::repository;
 use super::risk::{DAMAGE_WARNING, age, has_failed_verification};
@@ -179,6 +180,9 @@ pub(crate) fn backup_problem(
         } else {
             BackupFault::Failed
         };
+        if last_attempt?.details.shrunk_since.is_some() && !was_restored_after_shrink(record) {
+            return Some((fault, format!("the data had {DATA_SHRUNK}, and then {text}")));
+        }
         return Some((fault, text));
     }
     let damage = failure(record, Activity::Verify, "the last verification failed");

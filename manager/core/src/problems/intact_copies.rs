@@ -61,7 +61,10 @@ pub(super) fn announce_failure_after_shrink(tables: &Tables, finding: &mut Findi
     if restore_after_shrink(record).is_none() {
         return;
     }
-    finding.add_texts(&format!("Before that, the data had {DATA_SHRUNK}."), "");
+    // The cause may leave out the error of a service's command.
+    if !finding.problem.cause.contains(DATA_SHRUNK) {
+        finding.add_texts(&format!("Before that, the data had {DATA_SHRUNK}."), "");
+    }
     let announced = tables.newest_problem_record(&finding.problem.key());
     if announced.is_some_and(|announced| announced.end.is_none() && announced.problem.title.contains(DATA_SHRUNK))
         && let Some(failure) = record.outcomes.get(&Activity::Backup)

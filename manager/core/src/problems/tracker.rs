@@ -593,7 +593,7 @@ impl Tracker {
                 ..entry.shown().clone()
             };
             if state == ProblemState::Recovering {
-                problem.fix = fix_after_repair(&problem.fix).to_owned();
+                problem.fix = fix_after_repair(&problem).to_owned();
             }
             Some((problem, state))
         })

@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    BackupRecord, Home, LoggedError, NodeId, RejectedBackups, Service, ServiceMode, ServiceSpec, Task, Timestamp,
-    UpdateOrder, VolumeFault, VolumeRecord, WAIT_FOR_VOLUMES, WaitForVolumes,
+    BackupRecord, Home, LoggedError, NodeId, Problem, RejectedBackups, Service, ServiceMode, ServiceSpec, Task,
+    Timestamp, UpdateOrder, VolumeFault, VolumeRecord, WAIT_FOR_VOLUMES, WaitForVolumes,
 };
 use shoal_syntax::human::counted;
+use shoal_syntax::reason::DATA_SHRUNK;
 
 use super::backed_up::{BackedUpSlot, backup_records_of, has_path, is_up};
 use super::groups::{self, Group};
@@ -362,8 +363,13 @@ fn for_damaged_backup(subject: &str, restore: RejectedBackups) -> String {
 
 /// Returns the stored fix of a problem that has been repaired. Its restore would now set good data aside, and its
 /// new repository would replace a working one.
-pub(crate) fn fix_after_repair(fix: &str) -> &str {
-    if fix.contains("`shoal backup restore ") || fix.contains("create an empty repository") {
+pub(crate) fn fix_after_repair(problem: &Problem) -> &str {
+    let fix = &problem.fix;
+    // A manual backup also ends this problem, although it brings no data back.
+    if problem.cause.contains(DATA_SHRUNK) {
+        "The data is back, or a manual backup has accepted its smaller size. If data is still missing, shoal backup ls \
+         lists the last larger backup as kept."
+    } else if fix.contains("`shoal backup restore ") || fix.contains("create an empty repository") {
         "No restore or other repair is needed now, and one would replace data. A new failure gets new advice."
     } else {
         fix

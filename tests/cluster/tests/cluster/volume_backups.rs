@@ -221,6 +221,10 @@ fn no_good_backup_is_given_up() {
     let mut kinds: Vec<&str> = kinds.ok().lines().collect();
     kinds.sort_unstable();
     assert_eq!(kinds, ["kept", "manual", "of another swarm", "scheduled"]);
+    assert_has(
+        &manager.shoal_line("backup create --all").err,
+        "this backup ends the alert",
+    );
 }
 
 /// Starts `app` with a backup every minute, of which it keeps one, and waits for the first.
