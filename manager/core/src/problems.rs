@@ -5,6 +5,7 @@
 //! What is announced follows from the records alone, and is left to `alerts`.
 
 mod addresses;
+mod backup_advice;
 mod backup_failures;
 mod check;
 pub(crate) mod controller;

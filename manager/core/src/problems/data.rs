@@ -11,16 +11,16 @@ use shoal_proto::model::{
     VolumeRecord,
 };
 
+use super::backup_advice::{SEE_STATUS, WRONG_PASSWORD, backup_advice, is_restic_broken, repetition_advice};
 use super::backup_failures::{
-    BackupFailure, COMMAND_NOT_FOUND, describe_command_exit, describe_freeze_limit, for_missing_service_repositories,
-    freeze_advice, is_damaged, repository_advice,
+    BackupFailure, describe_command_exit, describe_freeze_limit, for_missing_service_repositories, freeze_advice,
+    is_damaged, repository_advice,
 };
 use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, sentence, subject};
 use super::error_remedies::{remedy_in, with_remedy};
 use super::nodes::loss;
 use super::{disks, intact_copies};
 use crate::allowances::ownership::VolumeOwner;
-use crate::backups::risk::retention_refusal;
 use crate::backups::{self, BackupFault};
 use crate::names::utc;
 use crate::predicates::is_lost;
@@ -30,84 +30,8 @@ use crate::volumes::backed_up::{BackedUpSlot, backup_records_of};
 use crate::volumes::groups::Group;
 use crate::volumes::{advice, default_backups, records};
 
-const SEE_STATUS: &str = "Run `shoal backup status` to see the cause and the age of each copy.";
-
-const CHECK_STORAGE: &str =
-    "Check that the storage is up, has free space and quota, and lets the node write. Its own log may have the reason.";
-
-/// restic follows a redirect with GET, so that is also its error for an upload to a storage that has moved.
-const NOT_FOUND: &str = "404 Not Found";
-
-const CHECK_LOCATION: &str = "The storage may have moved, or may redirect its requests. If so, give its new address to \
-    shoal backup enable, or put it in the service's label shoal.backup.to.";
-
-/// The errors for plain HTTP to a server that expects TLS, and for the reverse.
-const WRONG_SCHEME: [&str; 3] = [
-    "400 Bad Request",
-    "server gave HTTP response to HTTPS client",
-    "first record does not look like a TLS handshake",
-];
-
-const CHECK_SCHEME: &str = "The storage may have turned TLS on or off. If so, change the location between http and \
-    https, with shoal backup enable or in the service's label shoal.backup.to. Otherwise its own log may have the reason.";
-
-/// How restic names the request that removes its lock.
-const LOCK_REMOVAL: &str = "Remove(<lock/";
-
-const ALLOW_DELETION: &str = "restic could not delete its lock. The storage, and any proxy in front of it, must allow the \
-    deletion of files under locks/, even if it is append-only.";
-
-/// The error of restic's JSON decoder for HTML.
-const WEB_PAGE: &str = "invalid character '<'";
-
-const REMOVE_SIGN_IN: &str = "The storage's address answers with a web page instead of a repository. Let the nodes past \
-    any sign-in page in front of it, or correct the address.";
-
-const UNKNOWN_HOST: &str = "no such host";
-
-const CHECK_NAME: &str =
-    "The storage's name does not resolve. Restore its DNS record, or repair the node's name servers.";
-
-const FREE_NEW_LOCATION: &str = "Retention removes nothing in a newly set location until a backup has succeeded there. \
-    Enlarge the storage, or remove backups that you no longer need with restic forget --prune.";
-
-/// The words with which restic reports that it does not trust a storage's certificate.
-const UNKNOWN_CA: &str = "certificate signed by unknown authority";
-
-const TRUST_CA: &str = "If you expect the storage to use a private CA, trust that CA on every node: on Debian or Ubuntu, copy \
-    its certificate to /usr/local/share/ca-certificates/storage.crt and run `update-ca-certificates`. Otherwise give the \
-    storage a public certificate with its full chain.";
-
-/// The words with which restic reports a storage's certificate that is not valid now.
-const EXPIRED_CERTIFICATE: &str = "certificate has expired or is not yet valid";
-
-const RENEW_CERTIFICATE: &str = "Renew the storage's certificate, or correct the node's clock if that is wrong.";
-
-/// The words with which a node reports that the program itself does not work. Go's runtime catches some signals, and
-/// prints them in brackets.
-const RESTIC_CRASHES: [&str; 5] = [
-    "(SIGSEGV)",
-    "(SIGBUS)",
-    "(SIGILL)",
-    "[signal SIG",
-    "failed to run restic",
-];
-
-const REINSTALL_RESTIC: &str = "The program on that node may be damaged. If `restic version` fails there too, install \
-    it again, as with `apt install --reinstall restic`.";
-
-/// The words with which restic reports that a password opens none of a repository's keys.
-const WRONG_PASSWORD: &str = "wrong password";
-
-const MATCH_PASSWORD: &str = "If someone has changed the repository's password, you can change it back with restic key \
-    passwd. If the repository is another service's, back up to another location.";
-
 const ERROR_LEFT_OUT: &str =
     "The last attempt failed. Its error is left out here, because it may quote the output of the service's command.";
-
-const RETENTION_ADVICE: &str = "Let the storage delete files, and the next scheduled backup ends this. If it is meant \
-    to be append-only, remove the retention rules instead. They are in the service's label shoal.backup.keep; without \
-    that label, repeat your command shoal backup enable with --keep ''.";
 
 /// The words with which restic reports that a storage has refused its credentials.
 const REFUSALS: [&str; 6] = [
@@ -501,10 +425,6 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     }
 }
 
-fn is_restic_broken(cause: &str) -> bool {
-    RESTIC_CRASHES.iter().any(|words| cause.contains(words))
-}
-
 /// Returns the problems of the disks that may have made the activity fail.
 fn disk_suspects(
     slot: &BackedUpSlot<'_>,
@@ -530,86 +450,6 @@ fn disk_suspects(
     }
     suspects.extend(receiver.and_then(|node| disks::suspect(slot.tables, observed, node, &spec)));
     suspects
-}
-
-fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: bool) -> String {
-    let failure = BackupFailure::of(record, Activity::Backup);
-    let (first_step, next) = if has_succeeded && retention_refusal(record).is_some() {
-        (RETENTION_ADVICE.to_owned(), "After removing the rules,")
-    } else if cause.contains(UNKNOWN_CA) {
-        (TRUST_CA.to_owned(), "Then")
-    } else if cause.contains(EXPIRED_CERTIFICATE) {
-        (RENEW_CERTIFICATE.to_owned(), "Then")
-    } else if is_restic_broken(cause) {
-        (REINSTALL_RESTIC.to_owned(), "Then")
-    } else if cause.contains(WRONG_PASSWORD) {
-        (MATCH_PASSWORD.to_owned(), "Then")
-    } else if failure == Some(BackupFailure::OtherData) && !record.service.is_empty() {
-        let restore = format!(
-            "A volume or directory has been replaced since the last backup, as by shoal compose down --volumes. To \
-             return to the backed-up data and set the present data aside, run `shoal backup restore {}`.",
-            record.subject()
-        );
-        (restore, "To keep the present data instead,")
-    } else if failure == Some(BackupFailure::Storage) && record.backup.is_none() && cause.contains("no space left") {
-        (FREE_NEW_LOCATION.to_owned(), "Then")
-    } else if let Some(remedy) = remedy_in(cause) {
-        (remedy, "Then")
-    } else if has_succeeded {
-        (
-            SEE_STATUS.to_owned(),
-            "The next backup without a warning ends this. To make one now,",
-        )
-    } else if failure == Some(BackupFailure::Command(COMMAND_NOT_FOUND)) {
-        (
-            "Add that program to the image, or correct the label, and deploy the service.".to_owned(),
-            "Then",
-        )
-    } else if cause.contains(WEB_PAGE) {
-        (REMOVE_SIGN_IN.to_owned(), "Then")
-    } else if failure == Some(BackupFailure::Storage) {
-        storage_advice(cause)
-    } else {
-        (SEE_STATUS.to_owned(), "Remove the cause, then")
-    };
-    first_step + &repetition_advice(record, next)
-}
-
-/// Returns the first step after an error of restic, and the opening of the next.
-fn storage_advice(cause: &str) -> (String, &'static str) {
-    if cause.contains(UNKNOWN_HOST) {
-        (CHECK_NAME.to_owned(), "Then")
-    } else if cause.contains(LOCK_REMOVAL) {
-        (ALLOW_DELETION.to_owned(), "Then")
-    } else if WRONG_SCHEME.iter().any(|words| cause.contains(words)) {
-        (CHECK_SCHEME.to_owned(), "Then")
-    } else if cause.contains(NOT_FOUND) {
-        (format!("{CHECK_LOCATION} {CHECK_STORAGE}"), "Remove the cause, then")
-    } else {
-        (format!("{CHECK_STORAGE} {SEE_STATUS}"), "Remove the cause, then")
-    }
-}
-
-/// Returns the commands that repeat a failed backup and verification. `opening` begins the first sentence.
-fn repetition_advice(record: &BackupRecord, opening: &str) -> String {
-    let target = if record.service.is_empty() {
-        "--swarm".to_owned()
-    } else {
-        record.subject()
-    };
-    let mut advice = format!(" {opening} run `shoal backup create {target}`.");
-    if let Some(restore) = intact_copies::restore_after_shrink(record) {
-        advice = format!(" {restore}{advice}");
-    }
-    let verification = record.outcomes.get(&Activity::Verify);
-    if verification.is_some_and(|outcome| outcome.failures > 0) {
-        advice += &format!(
-            " Repeat the failed verification with `shoal backup verify {target}`. If the storage has lost files for good, \
-             back up to a new location, with shoal backup enable or with the labels shoal.backup.to and \
-             shoal.backup.secret, and run both commands again."
-        );
-    }
-    advice
 }
 
 /// Returns the service's problem if its home has been removed, or no longer finds a volume. The node then has no
