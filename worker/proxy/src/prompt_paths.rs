@@ -7,9 +7,7 @@ use std::time::{Duration, Instant};
 
 use hyper::Method;
 
-use crate::limits::{
-    ABANDONED_IN_A_ROW, ABANDONED_IN_SILENCE_AFTER, PAGE_KEPT_FOR, PROMPT_PATHS_MAX, SILENCE_BEFORE_REQUEST,
-};
+use crate::limits::{ABANDONED_AFTER, ABANDONED_IN_A_ROW, PAGE_KEPT_FOR, PROMPT_PATHS_MAX, SILENCE_BEFORE_REQUEST};
 
 /// The hash of a method and a URL without its query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +70,7 @@ impl PromptPaths {
         }
         path.answered_at = now;
         path.abandoned = 0;
-        if time < ABANDONED_IN_SILENCE_AFTER {
+        if time < ABANDONED_AFTER {
             path.prompt_answers += 1;
         } else {
             path.slow_answers += 1;
@@ -100,7 +98,8 @@ impl PromptPaths {
 mod tests {
     use super::*;
 
-    const PROMPTLY: Duration = Duration::from_millis(20);
+    /// A payment takes this long.
+    const PROMPTLY: Duration = Duration::from_secs(2);
     const SLOWLY: Duration = Duration::from_secs(25);
     const MINUTE: Duration = Duration::from_mins(1);
 
