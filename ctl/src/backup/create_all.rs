@@ -45,7 +45,7 @@ fn warn_of_shrunk_data(service: &str, before: &[BackupStatus]) {
             let subject = &slot.subject;
             note(&escape::line(&format!(
                 "WARNING: the data of {subject} had {DATA_SHRUNK}, and this backup ends the alert about that. If data \
-                 is missing, restore the backup that `shoal backup ls {subject}` lists as kept."
+                 is missing, restore the latest backup that `shoal backup ls {subject}` lists as kept."
             )));
         }
     }

@@ -365,10 +365,9 @@ fn for_damaged_backup(subject: &str, restore: RejectedBackups) -> String {
 /// new repository would replace a working one.
 pub(crate) fn fix_after_repair(problem: &Problem) -> &str {
     let fix = &problem.fix;
-    // A manual backup also ends this problem, although it brings no data back.
     if problem.cause.contains(DATA_SHRUNK) {
-        "The data is back, or a manual backup has accepted its smaller size. If data is still missing, shoal backup ls \
-         lists the last larger backup as kept."
+        "A manual backup or a newer alert also ends this one, so check that the data is back. If it is not, shoal backup \
+         ls lists the last larger backup as kept."
     } else if fix.contains("`shoal backup restore ") || fix.contains("create an empty repository") {
         "No restore or other repair is needed now, and one would replace data. A new failure gets new advice."
     } else {
