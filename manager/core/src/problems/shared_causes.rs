@@ -101,21 +101,28 @@ pub(super) fn relate_to_database(
     if finding.shared.is_some() || repair(finding).is_some() {
         return;
     }
-    let mut servers = Vec::new();
-    for other in service
-        .spec
-        .stack()
-        .into_iter()
-        .flat_map(|stack| tables.stack_services(stack))
+    let (sites, mut servers) = used_in_stack(tables, service);
+    // A worker often declares only the site whose code it shares.
+    if servers.is_empty()
+        && let [site] = sites[..]
     {
-        let is_used = declares(service, other) || names_host(&service.spec, &other.spec);
-        if is_used && other.id != service.id && !other.spec.mode.is_job() && tables.route_spec(other.id).is_none() {
-            servers.push(other.id);
-        }
+        (_, servers) = used_in_stack(tables, site);
     }
     if !servers.is_empty() {
+        let servers = servers.iter().map(|server| server.id).collect();
         finding.shared = Some(SharedCause::DatabaseError { servers, error });
     }
+}
+
+/// Returns the services that the client declares or names: those with routes, and those without.
+fn used_in_stack<'a>(tables: &'a Tables, client: &'a Service) -> (Vec<&'a Service>, Vec<&'a Service>) {
+    let stack = client.spec.stack().into_iter();
+    stack
+        .flat_map(|stack| tables.stack_services(stack))
+        .map(AsRef::as_ref)
+        .filter(|other: &&Service| other.id != client.id && !other.spec.mode.is_job())
+        .filter(|other| declares(client, other) || names_host(&client.spec, &other.spec))
+        .partition(|other| tables.route_spec(other.id).is_some())
 }
 
 /// Names the drain that has left this task without a node.

@@ -101,8 +101,9 @@ fn report_failure(swarm: &mut Swarm, logs: &[(&str, LoggedError)], mount_fault: 
 
 #[test]
 fn a_worker_and_its_site_give_one_message_only_for_the_same_error_of_the_same_database() {
-    for (error_of_site, database_of_site, messages) in [
+    for (error_of_site, database_of_worker, messages) in [
         (LoggedError::ReadOnlyDatabase, "db", 1),
+        (LoggedError::ReadOnlyDatabase, "", 1),
         (LoggedError::ReadOnlyDatabase, "archive", 2),
         (LoggedError::Schema, "db", 2),
     ] {
@@ -115,8 +116,8 @@ fn a_worker_and_its_site_give_one_message_only_for_the_same_error_of_the_same_da
         for name in ["db", "archive"] {
             swarm.create(in_stack("shop", name, service(name, 1)));
         }
-        swarm.create(probed(client("web", database_of_site)));
-        let worker = client("worker", "db");
+        swarm.create(probed(client("web", "db")));
+        let worker = client("worker", database_of_worker);
         swarm.create(labelled("depends-on", "web", worker));
         swarm.wait(1000);
         swarm.crashing_image = Some("worker");
