@@ -17,6 +17,8 @@ use crate::netlink::{Sockets, TcpConnection};
 
 const DNS_PORT: u16 = 53;
 
+const REDIS_PORT: u16 = 6379;
+
 /// Observes one container repeatedly, about once a second.
 #[derive(Debug, Default)]
 pub struct WaitObserver {
@@ -123,8 +125,8 @@ fn client_wait(connection: &TcpConnection) -> Option<Duration> {
 /// has had no answer since the first. `requests` are the waits of its own clients.
 fn is_stalled_pipeline(connection: &TcpConnection, requests: &[Duration], longest: Duration) -> bool {
     // A server that only collects logs never answers.
-    let used_to_answer = connection.segments_received > HANDSHAKE_SEGMENTS_MAX;
-    let is_silent = used_to_answer && connection.since_data_received >= longest;
+    let should_answer = connection.peer.port() == REDIS_PORT || connection.segments_received > HANDSHAKE_SEGMENTS_MAX;
+    let is_silent = should_answer && connection.since_data_received >= longest;
     let follows = |waited: &Duration| waited.abs_diff(connection.since_data_sent) <= FORWARDING_TIME;
     awaits_answer(connection) && is_silent && requests.iter().any(follows)
 }
@@ -226,8 +228,13 @@ mod tests {
             segments_received: 3,
             ..outgoing(290, 60_000, 250)
         };
+        let to_redis = TcpConnection {
+            peer: SocketAddr::new(server().ip(), REDIS_PORT),
+            ..after_handshake
+        };
         for (case, connection, is_wait) in [
             ("a command for the latest request", outgoing(290, 60_000, 250), true),
+            ("one of the first commands", to_redis, true),
             ("a log line for it over TLS", after_handshake, false),
             ("a log line in between", outgoing(2000, 60_000, 1960), false),
             ("a server that still answers", outgoing(290, 2000, 250), false),
