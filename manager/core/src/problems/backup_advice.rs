@@ -27,10 +27,11 @@ const WRONG_SCHEME: [&str; 3] = [
 ];
 
 const CHECK_SCHEME: &str = "The storage may have turned TLS on or off. If so, change the location between http and \
-    https, with shoal backup enable or in the service's label shoal.backup.to. Otherwise its own log may have the reason.";
+    https: in the service's label shoal.backup.to, or by repeating your command shoal backup enable with its --output and \
+    --keep. Otherwise the storage's own log may have the reason.";
 
 /// How restic names the request that removes its lock.
-const LOCK_REMOVAL: &str = "Remove(<lock/";
+pub(super) const LOCK_REMOVAL: &str = "Remove(<lock/";
 
 const ALLOW_DELETION: &str = "restic could not delete its lock. The storage, and any proxy in front of it, must allow the \
     deletion of files under locks/, even if it is append-only.";

@@ -11,7 +11,9 @@ use shoal_proto::model::{
     VolumeRecord,
 };
 
-use super::backup_advice::{SEE_STATUS, WRONG_PASSWORD, backup_advice, is_restic_broken, repetition_advice};
+use super::backup_advice::{
+    LOCK_REMOVAL, SEE_STATUS, WRONG_PASSWORD, backup_advice, is_restic_broken, repetition_advice,
+};
 use super::backup_failures::{
     BackupFailure, describe_command_exit, describe_freeze_limit, for_missing_service_repositories, freeze_advice,
     is_damaged, repository_advice,
@@ -488,6 +490,10 @@ fn name_secret(tables: &Tables, finding: &mut Finding, record: &BackupRecord) {
         .outcomes
         .get(&Activity::Check)
         .is_some_and(|last| last.failures > 0);
+    // Keys that could create a lock are not wrong.
+    if finding.problem.cause.contains(LOCK_REMOVAL) {
+        return;
+    }
     let is_refused = REFUSALS.iter().any(|words| finding.problem.cause.contains(words));
     // The swarm's recovery keys must not be overwritten on a guess.
     if default_backups::is_master_secret(secret) {

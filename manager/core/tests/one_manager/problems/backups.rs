@@ -91,7 +91,7 @@ fn the_advice_follows_the_storage_s_answer() {
             "The storage may have turned TLS on or off",
         ),
         (
-            "Remove(<lock/612cd39ad3>) returned error: blob not removed, server response: 405 Not Allowed (405)",
+            "Remove(<lock/612cd39ad3>) returned error: blob not removed, server response: 403 Forbidden (403)",
             "restic could not delete its lock",
         ),
         (
