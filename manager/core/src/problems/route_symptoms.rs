@@ -212,7 +212,8 @@ pub(super) fn for_symptom(
     let (mut cause, mut fix) = unexplained(service, &needed, fault);
     // The symptom names the node of a proxy, at which the reader would otherwise look.
     if let [node] = Vec::from_iter(live_nodes(tables, service))[..] {
-        cause = format!("{cause} The site runs on {}.", node_name(tables, node));
+        let place = format!("The site runs on {}.", node_name(tables, node));
+        cause = format!("{cause} {place}").trim_start().to_owned();
     }
     if let Some(advice) = host_gateway_advice(tables, service) {
         fix = format!("{fix} {advice}");
