@@ -100,6 +100,9 @@ pub(crate) const OUTAGE_RECENT_SAMPLES: usize = 4;
 pub(crate) const OUTAGE_PERCENT: f64 = 60.0;
 /// An outage is over after this many samples with requests and no failure, which is half a minute on a busy route.
 pub(crate) const RECOVERY_SAMPLES: usize = 2;
+/// Lesser failures are over once this many would have occurred at their rate. Chance gives such a gap less than once in
+/// a hundred times.
+pub(crate) const MISSING_FAILURES_MIN: f64 = 5.0;
 
 /// A disk's trend has a point every five minutes. It covers six hours, and means nothing before half an hour.
 pub(crate) const SAMPLES_PER_TREND_POINT: u64 = 20;

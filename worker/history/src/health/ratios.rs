@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 
 use crate::limits::{
-    OUTAGE_PERCENT, OUTAGE_RECENT_SAMPLES, OUTAGE_SAMPLES, PERCENT_DRIFT, RECOVERY_SAMPLES, REPORT_ENTRIES_MAX,
-    Threshold,
+    MISSING_FAILURES_MIN, OUTAGE_PERCENT, OUTAGE_RECENT_SAMPLES, OUTAGE_SAMPLES, PERCENT_DRIFT, RECOVERY_SAMPLES,
+    REPORT_ENTRIES_MAX, Threshold,
 };
 
 #[derive(Debug, Clone, Copy)]
@@ -22,10 +22,10 @@ impl Ratio {
         Self { part, whole }
     }
 
-    fn sum(window: &VecDeque<Self>) -> Self {
+    fn sum<'a>(samples: impl Iterator<Item = &'a Self> + Clone) -> Self {
         Self {
-            part: window.iter().map(|ratio| ratio.part).sum(),
-            whole: window.iter().map(|ratio| ratio.whole).sum(),
+            part: samples.clone().map(|ratio| ratio.part).sum(),
+            whole: samples.map(|ratio| ratio.whole).sum(),
         }
     }
 
@@ -58,6 +58,17 @@ fn follows_outage(window: &VecDeque<Ratio>, clean: usize, part_min: u64) -> bool
         }
     }
     failures >= part_min
+}
+
+/// Returns whether the `clean` latest samples are too many to be a chance gap between the failures before them.
+fn have_failures_stopped(window: &VecDeque<Ratio>, clean: usize) -> bool {
+    let Some(oldest) = window.iter().rposition(|sample| sample.part > 0) else {
+        return false;
+    };
+    let failing = Ratio::sum(window.range(clean..=oldest));
+    let since = Ratio::sum(window.range(..clean));
+    let expected = since.whole as f64 * failing.percent() / 100.0;
+    expected >= MISSING_FAILURES_MIN
 }
 
 /// Finds the subjects whose ratio exceeds a threshold.
@@ -101,16 +112,18 @@ impl<Subject: Ord + Clone> RatioMonitor<Subject> {
             window.truncate(self.threshold.samples - 1);
             window.push_front(sample);
             let mut previous = previously_reported.get(&subject).copied();
-            // An outage that is over would otherwise be reported until its samples leave the window.
+            // Failures that are over would otherwise be reported until their samples leave the window.
             if let Some(clean) = recovered_samples(&window, self.threshold.part_min) {
                 let was_inherited = self.inherited.remove(&subject);
-                if was_inherited || follows_outage(&window, clean, self.threshold.part_min) {
+                let is_over =
+                    follows_outage(&window, clean, self.threshold.part_min) || have_failures_stopped(&window, clean);
+                if was_inherited || is_over {
                     window.truncate(clean);
                     self.reported.remove(&subject);
                     previous = None;
                 }
             }
-            let total = Ratio::sum(&window);
+            let total = Ratio::sum(window.iter());
             if let Some(percent) = self.percent_to_report(total, previous) {
                 self.reported.insert(subject.clone(), percent);
             }

@@ -297,6 +297,18 @@ fn a_repaired_route_is_cleared_soon_but_scattered_errors_are_not() {
 }
 
 #[test]
+fn errors_of_some_requests_are_cleared_once_their_pause_is_no_chance() {
+    for failing_samples in [1, 14] {
+        let mut host = TestHost::new();
+        host.run(14, |host| host.serve(2, 0));
+        let failing = host.run(failing_samples, |host| host.serve(9, 3));
+        assert_eq!(failing.failing_routes.len(), 1);
+        assert_eq!(host.run(2, |host| host.serve(6, 0)).failing_routes.len(), 1);
+        assert_eq!(host.run(1, |host| host.serve(6, 0)).failing_routes, []);
+    }
+}
+
+#[test]
 fn a_disk_is_reported_if_it_will_be_full_within_a_day_or_is_nearly_full() {
     let mut host = TestHost::new();
     host.reading.disks[0].available_bytes = 20 * GIB;
