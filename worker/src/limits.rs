@@ -268,8 +268,10 @@ pub(crate) const IDLE_CPUS: f64 = 0.05;
 pub(crate) const LOGGED_ERROR_BYTES: u64 = 32 << 10;
 /// Older lines do not count. This spans two probes of a failing site, or the retries of a health check.
 pub(crate) const LOGGED_ERROR_AGE_MAX: Duration = Duration::from_secs(60);
-/// How much longer a failing site keeps an error that is no longer logged. Its error rate takes as long to fall.
-pub(crate) const LOGGED_ERROR_KEPT: Duration = Duration::from_mins(3);
+/// How long after its last line a failing site keeps an error. Its error rate takes as long to fall.
+pub(crate) const LOGGED_ERROR_KEPT: Duration = Duration::from_mins(4);
+/// It is kept only if it was logged for this long, which exceeds the restart of a database.
+pub(crate) const LOGGED_ERROR_STEADY: Duration = Duration::from_secs(20);
 /// The last lines in which an error explains an exit. They leave room for the messages of a shutdown.
 pub(crate) const LOGGED_ERROR_LAST_LINES: usize = 8;
 /// How often a running task must have logged an error.

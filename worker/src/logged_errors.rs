@@ -14,7 +14,7 @@ use shoal_proto::model::{LoggedError, Timestamp};
 use self::phrases::recognize;
 use crate::limits::{
     LOGGED_ERROR_AGE_MAX, LOGGED_ERROR_BYTES, LOGGED_ERROR_KEPT, LOGGED_ERROR_LAST_LINES, LOGGED_ERROR_REPEATS,
-    ROUTINE_ERROR_MINUTES,
+    LOGGED_ERROR_STEADY, ROUTINE_ERROR_MINUTES,
 };
 
 /// Returns the error that the container logged just before it failed. Blocks.
@@ -36,8 +36,16 @@ pub(crate) struct ErrorWatch {
     routine: Option<BTreeSet<LoggedError>>,
     /// When the series of each error began, for those that may mean lost data. It is `None` if that is unknown.
     first_logged: BTreeMap<LoggedError, Option<Timestamp>>,
-    /// The error that was found last, and when.
-    latest: Option<(LoggedError, Timestamp)>,
+    latest: Option<Found>,
+}
+
+/// The error that was found last.
+#[derive(Debug, Clone, Copy)]
+struct Found {
+    error: LoggedError,
+    /// The times of its first and its last line.
+    first_at: Timestamp,
+    last_at: Timestamp,
 }
 
 impl ErrorWatch {
@@ -52,7 +60,17 @@ impl ErrorWatch {
                 errors.push((error, now.since(record.time)));
             }
         }
-        let found = self.most_frequent(&errors);
+        let found = self.most_frequent(&errors).and_then(|error| {
+            let lines = errors
+                .iter()
+                .filter(|(other, age)| *other == error && *age < LOGGED_ERROR_AGE_MAX);
+            let times = lines.map(|(_, age)| Timestamp(now.0 - age.as_nanos() as i64));
+            Some(Found {
+                error,
+                first_at: times.clone().min()?,
+                last_at: times.max()?,
+            })
+        });
         let error = self.keep(found, now)?;
         if error.may_mean_lost_data() && !self.first_logged.contains_key(&error) {
             self.first_logged.insert(error, series::start(log, error, now));
@@ -65,13 +83,18 @@ impl ErrorWatch {
     }
 
     /// Falls back on the latest error, so that the advice does not change while the site's error rate still counts the
-    /// requests that logged it.
-    fn keep(&mut self, found: Option<LoggedError>, now: Timestamp) -> Option<LoggedError> {
-        if let Some(error) = found {
-            self.latest = Some((error, now));
+    /// requests that logged it. A short burst, as during a database's restart, does not explain later failures.
+    fn keep(&mut self, found: Option<Found>, now: Timestamp) -> Option<LoggedError> {
+        if let Some(mut found) = found {
+            if let Some(latest) = self.latest.filter(|latest| latest.error == found.error) {
+                found.first_at = found.first_at.min(latest.first_at);
+            }
+            self.latest = Some(found);
+            return Some(found.error);
         }
-        let (error, found_at) = self.latest?;
-        (now.since(found_at) < LOGGED_ERROR_KEPT).then_some(error)
+        let latest = self.latest?;
+        let was_steady = latest.last_at.since(latest.first_at) >= LOGGED_ERROR_STEADY;
+        (was_steady && now.since(latest.last_at) < LOGGED_ERROR_KEPT).then_some(latest.error)
     }
 
     /// `errors` have their ages.
@@ -190,14 +213,21 @@ mod tests {
     }
 
     #[test]
-    fn an_error_outlasts_a_pause_in_the_log() {
-        let mut watch = ErrorWatch::default();
-        let start = Timestamp::default();
-        let error = Some(LoggedError::Unreachable);
-        assert_eq!(watch.keep(None, start), None);
-        assert_eq!(watch.keep(error, start), error);
-        assert_eq!(watch.keep(None, start + LOGGED_ERROR_KEPT / 2), error);
-        assert_eq!(watch.keep(None, start + LOGGED_ERROR_KEPT), None);
+    fn only_a_steady_error_outlasts_a_pause_in_the_log() {
+        let error = LoggedError::Unreachable;
+        for (span, later) in [(LOGGED_ERROR_STEADY, Some(error)), (Duration::from_secs(1), None)] {
+            let mut watch = ErrorWatch::default();
+            let first_at = Timestamp::default();
+            let last_at = first_at + span;
+            let found = Found {
+                error,
+                first_at,
+                last_at,
+            };
+            assert_eq!(watch.keep(Some(found), last_at), Some(error));
+            assert_eq!(watch.keep(None, last_at + LOGGED_ERROR_KEPT / 2), later);
+            assert_eq!(watch.keep(None, last_at + LOGGED_ERROR_KEPT), None);
+        }
     }
 
     #[test]
