@@ -425,7 +425,9 @@ impl AvailabilityRules<'_> {
         let own = reverts::reverted_image(tables, service, check.now)
             .or_else(|| rollbacks::suspected_release(tables, service, check.now));
         let has_completed = |task: &Task| task.status.state == TaskState::Complete && *task.spec == service.spec.task;
-        let has_worked = is_job && tables.service_tasks(service.id).any(|task| has_completed(task));
+        let has_worked = is_job
+            && (tables.service_tasks(service.id).any(|task| has_completed(task))
+                || own.as_ref().is_some_and(|own| was_cleared(tables, service, own)));
         if (own.is_some() && !has_worked) || has_kills {
             return own;
         }
@@ -1031,6 +1033,17 @@ impl AvailabilityRules<'_> {
             check.add(Rule::UpdateStuck, &title, cause, &fix);
         }
     }
+}
+
+/// Returns whether the job's open problem has not blamed this release. The run that succeeded after it may since have
+/// left the history.
+fn was_cleared(tables: &Tables, job: &Service, release: &rollbacks::Suspicion) -> bool {
+    let record = tables.newest_problem_record(&format!("{}:{}", Rule::JobFailed, job.id));
+    record.is_some_and(|record| {
+        let is_announced = record.end.is_none() && record.problem.caused_by.is_none();
+        let follows_release = !releases::has_release_since(tables, &job.spec.name, record.meta.created_at);
+        is_announced && follows_release && !record.problem.cause.contains(&release.cause)
+    })
 }
 
 /// Describes the job's last failed task, whatever its spec, or else the one that was stopped.

@@ -142,6 +142,25 @@ fn messages_of_failed_run(offset: Duration) -> Vec<Arc<ProblemRecord>> {
 }
 
 #[test]
+fn a_release_stays_cleared_when_its_successful_runs_leave_the_history() {
+    let mut swarm = Swarm::new();
+    for image in ["report:1", "report:2"] {
+        let mut spec = in_stack("shop", "report", job(image));
+        spec.task.restart.condition = RestartCondition::None;
+        swarm.release(spec, false);
+        swarm.wait(10);
+    }
+    swarm.crashing_image = Some("report:2");
+    swarm.crashes_like = "done";
+    swarm.wait(130);
+    swarm.crashes_like = "crash";
+    swarm.wait(400);
+    let problem = &swarm.list(ActorKind::Host, None)[0].problem;
+    assert_eq!(problem.rule, Rule::JobFailed);
+    assert!(!problem.fix.contains("rollback"), "{problem:#?}");
+}
+
+#[test]
 fn raising_the_limit_of_a_killed_job_sends_no_second_message() {
     let mut swarm = Swarm::new();
     let mut spec = labelled("schedule", "0 0 1 1 *", job("leak"));
