@@ -465,3 +465,24 @@ fn an_immutable_mount_is_blamed_only_if_the_task_complains() {
         assert_eq!(problem.cause.contains("reports"), !is_blamed, "{problem:?}");
     }
 }
+
+#[test]
+fn a_recovering_site_gets_a_new_message_only_for_another_error() {
+    for (error, messages) in [(LoggedError::AccessRule, 1), (LoggedError::MissingDatabase, 2)] {
+        let mut swarm = failing_swarm(|_| {}, &[("shop_web", LoggedError::AccessRule)], None);
+        for _ in 0..12 {
+            send(&mut swarm, HealthReport::default());
+            swarm.report(HealthReport::default());
+            swarm.wait(5);
+        }
+        let returned_at = swarm.host.now;
+        for _ in 0..40 {
+            report_failure(&mut swarm, &[("shop_web", error)], None);
+        }
+        let records = swarm.records(false);
+        assert_eq!(records.len(), messages, "{records:#?}");
+        let latest = records.last().unwrap();
+        assert!(latest.end.is_none(), "{records:#?}");
+        assert_eq!(latest.problem.since >= returned_at, messages == 2, "{records:#?}");
+    }
+}
