@@ -7,7 +7,7 @@ use shoal_proto::model::{LoggedError, SecretOrConfigTarget, ServiceMode, Service
 
 use super::remedies::{fresh_container, in_compose_file, more_processes, up_command};
 use crate::names::{name_list, shell_word};
-use crate::store::mounts::local_mounts;
+use crate::store::mounts::{data_paths, local_mounts};
 
 /// The lowest limit of open files that a remedy advises. It is the kernel's default hard limit, which any node can grant.
 const OPEN_FILES_MIN: i64 = 4096;
@@ -16,9 +16,6 @@ const OPEN_FILES_MIN: i64 = 4096;
 const FOR_WEB_SERVER_LIMIT: &str = "raise worker_connections in nginx or MaxRequestWorkers in Apache, or add \
     replicas; long polls hold their connections, and so do the requests to a backend that is slow or hangs";
 const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, and deploy it";
-const FOR_FILE_PERMISSION: &str = "correct the owner or the mode of the file that the log names, with chown or \
-    chmod on its node; if a whole volume has lost its owner, run chown -R with the program's user ID on the \
-    Mountpoint that shoal volume inspect shows there";
 const FOR_NOT_PERMITTED: &str = "if the log names a file, check its owner, and its attributes with lsattr on its node; \
     otherwise the service may lack a capability, which cap_add gives it";
 const FOR_KEY_FILE_MODE: &str = "if the file is a secret, give it mode: 0400 and the uid of the program's user in the \
@@ -187,7 +184,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::Unknown => format!("read `shoal service logs {name}`"),
         LoggedError::WebServerLimit => FOR_WEB_SERVER_LIMIT.to_owned(),
         LoggedError::SharedMemory => FOR_SHARED_MEMORY.to_owned(),
-        LoggedError::FilePermission => FOR_FILE_PERMISSION.to_owned(),
+        LoggedError::FilePermission => for_file_permission(spec),
         LoggedError::NotPermitted => FOR_NOT_PERMITTED.to_owned(),
         LoggedError::KeyFileMode => FOR_KEY_FILE_MODE.to_owned(),
         LoggedError::AddressInUse => FOR_ADDRESS_IN_USE.to_owned(),
@@ -266,6 +263,26 @@ fn for_unreachable_server(spec: &ServiceSpec, restart: &str) -> String {
     advice += "; if other machines reach it, look on the task's node for a missing or wrong route, with ip route get \
                and that address, and for a rule of its firewall";
     format!("{advice}; if it is a service that has a new task, {restart} makes the client look it up again")
+}
+
+fn for_file_permission(spec: &ServiceSpec) -> String {
+    let user = spec.task.container.user.as_deref().unwrap_or("the program's user ID");
+    let mut advice =
+        "correct the owner or the mode of the file that the log names, with chown or chmod on its node".to_owned();
+    let host_paths: Vec<String> = data_paths(&spec.task).map(str::to_owned).collect();
+    if !host_paths.is_empty() {
+        advice += &format!(
+            "; it writes to {} there, so if that has lost its owner, run chown -R with {user} on it",
+            name_list(host_paths)
+        );
+    }
+    if local_mounts(&spec.task).next().is_some() {
+        advice += &format!(
+            "; if a whole volume has lost its owner, run chown -R with {user} on the Mountpoint that shoal volume \
+             inspect shows there"
+        );
+    }
+    advice
 }
 
 fn for_name_lookup(spec: &ServiceSpec) -> String {
@@ -401,7 +418,9 @@ fn for_read_only_files(spec: &ServiceSpec) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use shoal_proto::model::{FileTarget, Id, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef};
+    use shoal_proto::model::{
+        FileTarget, Id, Mount, MountKind, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef,
+    };
 
     use super::*;
 
@@ -424,6 +443,20 @@ mod tests {
         }
         let advice = remedy(&spec, 1, LoggedError::Certificate);
         assert!(advice.contains("config or secret at /etc/db-ca.pem, and"), "{advice}");
+    }
+
+    #[test]
+    fn a_denied_permission_names_the_host_path_and_the_user() {
+        let mut spec = ServiceSpec::default();
+        let kind = MountKind::Bind {
+            source: "/srv/books".to_owned(),
+            options: Default::default(),
+        };
+        spec.task.container.mounts.push(Mount::new(kind, "/data"));
+        spec.task.container.user = Some("1000:1000".to_owned());
+        let advice = remedy(&spec, 1, LoggedError::FilePermission);
+        assert!(advice.contains("writes to /srv/books"), "{advice}");
+        assert!(advice.ends_with("chown -R with 1000:1000 on it"), "{advice}");
     }
 
     #[test]

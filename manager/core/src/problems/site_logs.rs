@@ -58,10 +58,11 @@ pub(super) fn logged_cause(
         Some(_) | None => of_site?,
     };
     let mut cause = format!("{LOG_OF_TASK} {} reports {}.", task_name(link.task), describe(error));
-    // The fault may be in that node's network.
-    if matches!(error, LoggedError::Unreachable | LoggedError::NameLookup)
-        && let Some(node) = link.task.node
-    {
+    let may_be_of_node = matches!(
+        error,
+        LoggedError::Unreachable | LoggedError::NameLookup | LoggedError::FilePermission | LoggedError::NotPermitted
+    );
+    if may_be_of_node && let Some(node) = link.task.node {
         cause += &format!(" That task runs on {}.", node_name(check.tables, node));
     }
     let remedy = if error == LoggedError::ConnectionLimit
