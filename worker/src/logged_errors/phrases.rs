@@ -203,6 +203,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "value too long for type",
             "integer out of range",
             "invalid input syntax for type",
+            "invalid input value for enum",
             "a foreign key constraint fails",
             "data too long for column",
             "doesn't have a default value",

@@ -47,10 +47,11 @@ const FOR_LOGIN: &str = "make the service's password match the database's; Postg
     password until ALTER USER changes it, whatever their variables say";
 const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the expiry for the user that the log names: \
     ALTER ROLE NAME VALID UNTIL 'infinity' in PostgreSQL, or ALTER USER with a new password in MySQL";
-const FOR_ACCESS_RULE: &str = "let the user log in, and admit the whole subnet of the service's network, as in pg_hba.conf; if the database \
-    accepts no connections, run ALTER DATABASE NAME ALLOW_CONNECTIONS true from another one, such as template1";
-const FOR_MISSING_DATABASE: &str =
-    "correct the database's name in the settings, or create it; if it was dropped, restore a backup";
+const FOR_ACCESS_RULE: &str = "if the role may not log in, run ALTER ROLE NAME LOGIN; if the log names pg_hba.conf, \
+    admit the whole subnet of the service's network there; if the database accepts no connections, run ALTER DATABASE \
+    NAME ALLOW_CONNECTIONS true from another one, such as template1";
+const FOR_MISSING_DATABASE: &str = "correct the database's name in the settings, or give a renamed database its \
+    name back; create it only if it is new, and restore a backup if it was dropped";
 const FOR_SCHEMA: &str = "run the migration that this version needs, or deploy the version that matches the database; \
     if the table exists, check the user's search_path; if it was dropped, restore a backup";
 const FOR_PRIVILEGE: &str = "grant the privilege or add the policy that the log names, as the database's administrator";
