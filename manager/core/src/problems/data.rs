@@ -32,6 +32,9 @@ use crate::volumes::backed_up::{BackedUpSlot, backup_records_of};
 use crate::volumes::groups::Group;
 use crate::volumes::{advice, default_backups, records};
 
+/// restic ends any error in opening a repository with this question and the location.
+const RESTIC_GUESS: &str = "Is there a repository at the following location?";
+
 const ERROR_LEFT_OUT: &str =
     "The last attempt failed. Its error is left out here, because it may quote the output of the service's command.";
 
@@ -372,7 +375,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
             | BackupFailure::LostFiles
             | BackupFailure::Locked,
         )
-        | None => description,
+        | None => description.replace(RESTIC_GUESS, "The repository is"),
     };
 
     let repair = if may_name_other_services {
@@ -416,7 +419,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
         Some(BackupFailure::Command(_) | BackupFailure::FreezeLimit | BackupFailure::Locked | BackupFailure::OtherData)
     );
     if uses_default && has_failed && !is_own_failure {
-        finding.shared = failure.map(SharedCause::DefaultBackups);
+        relate_to_default_backups(finding, failure);
     } else if is_restic_broken(&cause) {
         finding.shared = record.home.map(SharedCause::BrokenRestic);
     }
@@ -425,6 +428,14 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
             .suspects
             .extend(disk_suspects(&slot, observed, record, activity));
     }
+}
+
+/// Lets one message stand for all default backups that fail in this way.
+fn relate_to_default_backups(finding: &mut Finding, failure: Option<BackupFailure>) {
+    if failure == Some(BackupFailure::Storage) {
+        finding.add_texts("", "`shoal backup create --all` repeats the other backups too.");
+    }
+    finding.shared = failure.map(SharedCause::DefaultBackups);
 }
 
 /// Returns the problems of the disks that may have made the activity fail.

@@ -127,6 +127,14 @@ fn report_jobs(swarm: &mut Swarm, result: Result<DataJobSuccess, String>) {
 }
 
 #[test]
+fn an_outage_of_the_storage_casts_no_doubt_on_the_repository() {
+    let swarm = fail_two_stacks("restic: 502 Bad Gateway Is there a repository at the following location? rest:x");
+    let problem = &swarm.announced()[0].problem;
+    assert!(!problem.cause.contains("Is there"), "{problem:#?}");
+    assert!(problem.fix.contains("`shoal backup create --all`"), "{problem:#?}");
+}
+
+#[test]
 fn a_first_backup_that_fails_early_is_not_critical() {
     let mut swarm = with_default_backups();
     end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
