@@ -67,8 +67,6 @@ const FOR_WRONG_KEY_TYPE: &str =
 const FOR_CACHE_FULL: &str = "raise maxmemory, or if Redis holds only a cache, set maxmemory-policy to allkeys-lru";
 const FOR_DAMAGED_DATA: &str = "check the database's disk; if the log names a repair tool, try it on a copy of the \
     files, and otherwise restore a backup";
-const FOR_INCOMPATIBLE_DATA: &str =
-    "return to the image that wrote the data, and then upgrade as the database's manual says";
 
 /// Continues "Its log reports".
 pub(crate) fn describe(error: LoggedError) -> &'static str {
@@ -215,7 +213,11 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::ReadOnlyDatabase => FOR_READ_ONLY_DATABASE.to_owned(),
         LoggedError::CacheFull => FOR_CACHE_FULL.to_owned(),
         LoggedError::DamagedData => FOR_DAMAGED_DATA.to_owned(),
-        LoggedError::IncompatibleData => FOR_INCOMPATIBLE_DATA.to_owned(),
+        LoggedError::IncompatibleData => format!(
+            "return to the image that wrote the data, and then upgrade as the database's manual says; if the image has \
+             not changed, the files came from elsewhere, so use the version that wrote them, or look for a backup with \
+             `shoal backup ls {name}`, and run shoal backup restore {name}, which sets them aside"
+        ),
     }
 }
 
@@ -413,7 +415,8 @@ fn for_read_only_files(spec: &ServiceSpec) -> &'static str {
         "make the mount at the path that the log names writable; if it already is, look for disk errors with dmesg on \
          its node"
     } else {
-        "look for disk errors with dmesg on its node, and mount that disk writable again"
+        "look for disk errors with dmesg on its node, and mount that disk writable again; after an error, it must first \
+         be unmounted and checked with fsck"
     }
 }
 

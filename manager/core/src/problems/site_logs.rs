@@ -60,7 +60,11 @@ pub(super) fn logged_cause(
     let mut cause = format!("{LOG_OF_TASK} {} reports {}.", task_name(link.task), describe(error));
     let may_be_of_node = matches!(
         error,
-        LoggedError::Unreachable | LoggedError::NameLookup | LoggedError::FilePermission | LoggedError::NotPermitted
+        LoggedError::Unreachable
+            | LoggedError::NameLookup
+            | LoggedError::FilePermission
+            | LoggedError::NotPermitted
+            | LoggedError::ReadOnlyFiles
     );
     if may_be_of_node && let Some(node) = link.task.node {
         cause += &format!(" That task runs on {}.", node_name(check.tables, node));
