@@ -79,7 +79,8 @@ const REINSTALL_RESTIC: &str = "The program on that node may be damaged. If `res
 pub(super) const WRONG_PASSWORD: &str = "wrong password";
 
 const MATCH_PASSWORD: &str = "If someone has changed the repository's password, you can change it back with restic key \
-    passwd. If the repository is another service's, back up to another location.";
+    passwd. Otherwise the storage may have lost the files in the repository's directory keys: put them back, because no \
+    backup can be restored without them. If the repository is another service's, back up to another location.";
 
 const RETENTION_ADVICE: &str = "Let the storage delete files, and the next scheduled backup ends this. If it is meant \
     to be append-only, remove the retention rules instead. They are in the service's label shoal.backup.keep; without \
