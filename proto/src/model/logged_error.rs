@@ -37,6 +37,7 @@ pub enum LoggedError {
     // Its connections to servers
     NameLookup,
     ConnectionRefused,
+    ConnectionReset,
     Unreachable,
     Certificate,
     /// A server's certificate is for another host name.

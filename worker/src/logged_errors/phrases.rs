@@ -342,6 +342,15 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (LoggedError::ConnectionRefused, &["connection refused", "econnrefused"]),
+    // Not the C library's text alone, which a server logs when its own clients leave.
+    (
+        LoggedError::ConnectionReset,
+        &[
+            "[cause]: error: read econnreset",
+            "connection aborted.', connectionreseterror",
+            "connection reset by peer) while reading response header",
+        ],
+    ),
     (
         LoggedError::LocalAddress,
         &[
@@ -540,6 +549,8 @@ mod tests {
                 "Error [ERR_TLS_CERT_ALTNAME_INVALID]: Hostname/IP does not match certificate's altnames",
                 Some(LoggedError::CertificateName),
             ),
+            ("  [cause]: Error: read ECONNRESET", Some(LoggedError::ConnectionReset)),
+            ("ConnectionResetError: [Errno 104] Connection reset by peer", None),
             ("Generating a self-signed certificate", None),
             (
                 "Error: Client has encountered a connection error and is not queryable",

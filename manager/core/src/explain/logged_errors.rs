@@ -41,6 +41,8 @@ const FOR_TRANSACTION_IDS: &str =
     "end the oldest transactions, drop unused replication slots, and run VACUUM in the database that the log names";
 const FOR_CONNECTION_REFUSED: &str = "check the host and the port that it connects to, that the name resolves to the right address, and that the \
     server runs; a server in another container must listen on 0.0.0.0";
+const FOR_CONNECTION_RESET: &str = "repair the server that the failing page calls, or ask its provider; a firewall or a \
+    load balancer in front of it can also reset connections";
 const FOR_CERTIFICATE_NAME: &str = "check the host name that the program calls, and its DNS record; if both are right, \
     have the server's owner add that name to its certificate";
 const FOR_LOGIN: &str = "make the service's password match the database's; PostgreSQL and MySQL keep their first \
@@ -102,6 +104,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::TransactionIds => "that PostgreSQL refuses writes, because it has run out of transaction IDs",
         LoggedError::NameLookup => "a host name that does not resolve",
         LoggedError::ConnectionRefused => "that a server refuses the connection",
+        LoggedError::ConnectionReset => "that a server which it calls resets the connection",
         LoggedError::Unreachable => "that a server's address cannot be reached",
         LoggedError::WrongKeyType => "that a key in Redis holds another type of value than it expects",
         LoggedError::BusyScript => "that a script keeps Redis busy",
@@ -199,6 +202,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::Deadlock => FOR_DEADLOCK.to_owned(),
         LoggedError::TransactionIds => FOR_TRANSACTION_IDS.to_owned(),
         LoggedError::NameLookup => for_name_lookup(spec),
+        LoggedError::ConnectionReset => FOR_CONNECTION_RESET.to_owned(),
         LoggedError::ConnectionRefused => FOR_CONNECTION_REFUSED.to_owned(),
         LoggedError::Certificate => for_certificate(spec),
         LoggedError::CertificateName => FOR_CERTIFICATE_NAME.to_owned(),
