@@ -233,15 +233,15 @@ fn describe_rate(tables: &Tables, rate: ErrorRate) -> String {
     let node = node_name(tables, rate.node);
     // The percentage includes the requests from before an outage.
     let share = if rate.is_down && rate.percent < 100 {
-        "most or all".to_owned()
+        "most or all of them".to_owned()
     } else {
-        format!("{}%", rate.percent)
+        format!("{}% of those in the last 3 minutes", rate.percent)
     };
     if let Some(reason) = rate.connect_fault.and_then(describe_connect_fault) {
-        return format!("At the proxy on {node}, {share} of them fail. {reason}");
+        return format!("At the proxy on {node}, {share} fail. {reason}");
     }
     format!(
-        "At the proxy on {node}, {share} of them get a 5xx status, an incomplete response, or no answer before the \
+        "At the proxy on {node}, {share} get a 5xx status, an incomplete response, or no answer before the \
          visitor gives up."
     )
 }
