@@ -36,6 +36,13 @@ pub(super) const LOCK_REMOVAL: &str = "Remove(<lock/";
 const ALLOW_DELETION: &str = "restic could not delete its lock. The storage, and any proxy in front of it, must allow the \
     deletion of files under locks/, even if it is append-only.";
 
+/// The words with which restic reports that the password opens a key which does not fit the repository.
+const FOREIGN_KEY: &str = "config or key ";
+
+const MOVE_KEY: &str = "That key may be left over from an interrupted creation of the repository. If the repository's \
+    directory keys has another file, move the named one out of it. Otherwise put back intact copies of the key and of \
+    the file config.";
+
 /// The error of restic's JSON decoder for HTML.
 const WEB_PAGE: &str = "invalid character '<'";
 
@@ -138,6 +145,8 @@ pub(super) fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: b
 fn storage_advice(cause: &str) -> (String, &'static str) {
     if cause.contains(UNKNOWN_HOST) {
         (CHECK_NAME.to_owned(), "Then")
+    } else if cause.contains(FOREIGN_KEY) {
+        (MOVE_KEY.to_owned(), "Then")
     } else if cause.contains(LOCK_REMOVAL) {
         (ALLOW_DELETION.to_owned(), "Then")
     } else if WRONG_SCHEME.iter().any(|words| cause.contains(words)) {

@@ -95,6 +95,10 @@ fn the_advice_follows_the_storage_s_answer() {
             "restic could not delete its lock",
         ),
         (
+            "config or key 8c43a65e is damaged: ciphertext verification failed",
+            "That key may be left over",
+        ),
+        (
             "dial tcp: lookup backups: no such host",
             "The storage's name does not resolve",
         ),
