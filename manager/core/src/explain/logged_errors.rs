@@ -40,13 +40,15 @@ const FOR_DEADLOCK: &str =
 const FOR_TRANSACTION_IDS: &str =
     "end the oldest transactions, drop unused replication slots, and run VACUUM in the database that the log names";
 const FOR_CONNECTION_REFUSED: &str = "check the host and the port that it connects to, that the name resolves to the right address, and that the \
-    server runs; a server in another container must listen on 0.0.0.0";
+    server runs; a server in another container must listen on 0.0.0.0; if it answers other machines, check the \
+    firewall, the addresses and the routes of the task's node";
 const FOR_CONNECTION_RESET: &str = "repair the server that the failing page calls, or ask its provider; a firewall or a \
     load balancer in front of it can also reset connections";
 const FOR_CERTIFICATE_NAME: &str = "check the host name that the program calls, and its DNS record; if both are right, \
     have the server's owner add that name to its certificate";
-const FOR_LOGIN: &str = "make the service's password match the database's; PostgreSQL and MySQL keep their first \
-    password until ALTER USER changes it, whatever their variables say";
+const FOR_LOGIN: &str = "make the password of the user that the log names match the database's, in the service's \
+    settings or in a foreign server's user mapping; PostgreSQL and MySQL keep their first password until ALTER USER \
+    changes it, whatever their variables say";
 const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the expiry for the user that the log names: \
     ALTER ROLE NAME VALID UNTIL 'infinity' in PostgreSQL, or ALTER USER with a new password in MySQL";
 const FOR_ACCESS_RULE: &str = "if the role may not log in, run ALTER ROLE NAME LOGIN; if the log names pg_hba.conf, \

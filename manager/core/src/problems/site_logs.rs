@@ -61,6 +61,7 @@ pub(super) fn logged_cause(
     let may_be_of_node = matches!(
         error,
         LoggedError::Unreachable
+            | LoggedError::ConnectionRefused
             | LoggedError::NameLookup
             | LoggedError::FilePermission
             | LoggedError::NotPermitted
