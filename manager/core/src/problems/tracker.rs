@@ -268,7 +268,7 @@ impl Tracker {
         if self.has_returned_without_cause(&key, now) {
             self.dismiss(&key);
         }
-        self.end_before_other_failure(&key, &finding);
+        self.renew_for_other_failure(&key, &finding, now);
         // Only a problem whose condition holds can be a new cause. A lesser problem must not hide a worse one.
         let cause = finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
         if cause.is_none_or(|cause| cause.cleared.is_some() || cause.severity() < finding.problem.severity) {
@@ -340,8 +340,9 @@ impl Tracker {
         self.entries.insert(key, entry);
     }
 
-    /// Ends a route's problem if its errors have returned with another diagnosis, for which its message does not stand.
-    fn end_before_other_failure(&mut self, key: &Key, finding: &Finding) {
+    /// Gives a route a new record if its errors have returned with another diagnosis, for which its message does not
+    /// stand. The delay has already passed, so the new record is written along with the end of the old one.
+    fn renew_for_other_failure(&mut self, key: &Key, finding: &Finding, now: Timestamp) {
         let Some(entry) = self.entries.get_mut(key) else { return };
         if entry.written.is_some() {
             entry.interrupted = entry.cleared.or(entry.interrupted);
@@ -351,11 +352,12 @@ impl Tracker {
         entry.diagnoses.extend(diagnoses);
         if is_new
             && entry.finding.cause.is_none()
-            && let Some(end) = entry.interrupted
+            && let Some(end) = entry.interrupted.take()
             && let Some(written) = entry.written.take()
         {
             self.superseded.push((written, end));
-            self.dismiss(key);
+            entry.finding.problem.since = if entry.cleared.is_some() { now } else { entry.rule_since };
+            entry.down_since = None;
         }
     }
 

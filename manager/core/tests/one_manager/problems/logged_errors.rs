@@ -484,5 +484,40 @@ fn a_recovering_site_gets_a_new_message_only_for_another_error() {
         let latest = records.last().unwrap();
         assert!(latest.end.is_none(), "{records:#?}");
         assert_eq!(latest.problem.since >= returned_at, messages == 2, "{records:#?}");
+        if let [earlier, later] = &records[..] {
+            assert_eq!(
+                earlier.meta.updated_at, later.meta.created_at,
+                "no end is announced alone"
+            );
+        }
     }
+}
+
+#[test]
+fn a_release_that_breaks_a_recovering_site_is_announced_and_blamed() {
+    let mut swarm = failing_swarm(|_| {}, &[], None);
+    swarm.wait(5);
+    for _ in 0..12 {
+        send(&mut swarm, HealthReport::default());
+        swarm.report(HealthReport::default());
+        swarm.wait(5);
+    }
+    let mut spec = swarm
+        .host
+        .plane
+        .tables()
+        .service_named("shop_web")
+        .unwrap()
+        .spec
+        .clone();
+    "web:2".clone_into(&mut spec.task.container.image);
+    swarm.release(spec, false);
+    swarm.wait(20);
+    for _ in 0..20 {
+        report_failure(&mut swarm, &[], None);
+    }
+    let records = swarm.records(false);
+    assert_eq!(records.len(), 2, "{records:#?}");
+    let first_command = records[1].problem.fix.split('`').nth(1).unwrap();
+    assert!(first_command.contains("rollback"), "{records:#?}");
 }
