@@ -248,8 +248,6 @@ pub(super) struct Finding {
     /// Only earlier exits count: the tasks run steadily again, or the job has been updated since. That keeps a problem
     /// open, but is no news.
     pub(super) is_over: bool,
-    /// The known error that the service's own tasks log.
-    pub(super) logged_error: Option<LoggedError>,
 }
 
 impl Finding {
@@ -315,7 +313,6 @@ impl<'a> Check<'a> {
             shared: None,
             lacks_node: false,
             is_over: false,
-            logged_error: None,
         });
         &mut self.findings[index]
     }

@@ -11,8 +11,7 @@ pub(super) struct Start {
     pub(super) since: Timestamp,
     /// The earliest report of the present symptom, by which a change is blamed.
     pub(super) onset: Timestamp,
-    /// After a later release, the route's minor errors have become an outage, or it has failed again. The times are those
-    /// of that failure.
+    /// The route had minor errors, and has gone down after a later release. The times are those of the outage.
     pub(super) is_renewed: bool,
 }
 
@@ -39,31 +38,12 @@ impl Start {
                 is_renewed,
             };
         }
-        let returned_at = first_reported(check, fault);
-        if rule_of(fault) == Rule::RouteErrors && has_returned_after_release(check, service, url, returned_at) {
-            return Self {
-                since: returned_at,
-                onset: returned_at,
-                is_renewed: true,
-            };
-        }
         Self {
             since,
             onset: first_reported(check, fault).min(since),
             is_renewed,
         }
     }
-}
-
-/// Returns whether the route's recorded errors had cleared, and the service got a release before they returned.
-fn has_returned_after_release(check: &Check<'_>, service: &Service, url: &str, returned_at: Timestamp) -> bool {
-    let record = check
-        .tables
-        .newest_problem_record(&format!("{}:{url}", Rule::RouteErrors));
-    let Some(record) = record.filter(|record| record.end.is_none() && record.problem.caused_by.is_none()) else {
-        return false;
-    };
-    last_release_at(check.tables, service, check.now).is_some_and(|at| record.meta.created_at < at && at <= returned_at)
 }
 
 fn rule_of(fault: Option<ProbeFault>) -> Rule {

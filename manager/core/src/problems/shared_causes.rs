@@ -87,15 +87,14 @@ pub(super) fn relate_to_permissions(finding: &mut Finding, task: &Task) {
     }
 }
 
-/// Notes the error that the service logs. Relates its failure to those that log the same error and use the same
-/// databases, unless another cause is known.
+/// Relates the service's failure to those that log the same error and use the same databases, unless another cause is
+/// known.
 pub(super) fn relate_to_database(
     tables: &Tables,
     finding: &mut Finding,
     service: &Service,
     error: Option<LoggedError>,
 ) {
-    finding.logged_error = error;
     let Some(error) = error.filter(|error| error.is_of_database()) else {
         return;
     };

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use shoal_proto::model::{
-    LoggedError, Meta, Problem, ProblemEnd, ProblemId, ProblemRecord, ProblemState, Rule, Severity, Timestamp,
+    Meta, Problem, ProblemEnd, ProblemId, ProblemRecord, ProblemState, Rule, Severity, Timestamp,
 };
 
 use super::check::{AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, family};
@@ -59,30 +59,6 @@ struct Entry {
     lacked_node: Option<bool>,
     /// The rules that have only repeated the current record.
     repeated: BTreeSet<Rule>,
-    /// What a route's errors have been put down to.
-    diagnoses: BTreeSet<Diagnosis>,
-    /// When the condition last cleared, if it has returned since the problem fired.
-    interrupted: Option<ProblemEnd>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Diagnosis {
-    Logged(LoggedError),
-    /// The change that this command undoes.
-    Change(String),
-}
-
-impl Diagnosis {
-    fn of(finding: &Finding) -> BTreeSet<Self> {
-        let mut diagnoses = BTreeSet::new();
-        if finding.problem.rule == Rule::RouteErrors {
-            diagnoses.extend(finding.logged_error.map(Self::Logged));
-            if let Some(SharedCause::Repair(command)) = repair(finding) {
-                diagnoses.insert(Self::Change(command));
-            }
-        }
-        diagnoses
-    }
 }
 
 /// A problem as its record was last written.
@@ -105,8 +81,6 @@ pub(super) struct Tracker {
     entries: BTreeMap<Key, Entry>,
     /// The records that the next call of `settle` ends.
     dismissed: Vec<Written>,
-    /// The same for those that had recovered, each with its end.
-    superseded: Vec<(Written, ProblemEnd)>,
     pub(super) elected_at: Timestamp,
 }
 
@@ -147,7 +121,6 @@ impl Tracker {
                 shared: None,
                 lacks_node: false,
                 is_over: false,
-                logged_error: None,
             };
             let mut entry = Entry::new(finding, counts_from);
             entry.written = Some(written);
@@ -164,7 +137,6 @@ impl Tracker {
         Self {
             entries,
             dismissed,
-            superseded: Vec::new(),
             elected_at: now,
         }
     }
@@ -268,7 +240,6 @@ impl Tracker {
         if self.has_returned_without_cause(&key, now) {
             self.dismiss(&key);
         }
-        self.renew_for_other_failure(&key, &finding, now);
         // Only a problem whose condition holds can be a new cause. A lesser problem must not hide a worse one.
         let cause = finding.cause.as_ref().and_then(|cause| self.entries.get(cause));
         if cause.is_none_or(|cause| cause.cleared.is_some() || cause.severity() < finding.problem.severity) {
@@ -338,27 +309,6 @@ impl Tracker {
         entry.finding = finding;
         entry.is_inherited = false;
         self.entries.insert(key, entry);
-    }
-
-    /// Gives a route a new record if its errors have returned with another diagnosis, for which its message does not
-    /// stand. The delay has already passed, so the new record is written along with the end of the old one.
-    fn renew_for_other_failure(&mut self, key: &Key, finding: &Finding, now: Timestamp) {
-        let Some(entry) = self.entries.get_mut(key) else { return };
-        if entry.written.is_some() {
-            entry.interrupted = entry.cleared.or(entry.interrupted);
-        }
-        let diagnoses = Diagnosis::of(finding);
-        let is_new = !diagnoses.is_subset(&entry.diagnoses);
-        entry.diagnoses.extend(diagnoses);
-        if is_new
-            && entry.finding.cause.is_none()
-            && let Some(end) = entry.interrupted.take()
-            && let Some(written) = entry.written.take()
-        {
-            self.superseded.push((written, end));
-            entry.finding.problem.since = if entry.cleared.is_some() { now } else { entry.rule_since };
-            entry.down_since = None;
-        }
     }
 
     /// Dates a route's problem from `now` if its earlier errors ended before they were announced, as at a site's first
@@ -537,9 +487,6 @@ impl Tracker {
                 now,
             ));
         }
-        for (written, end) in self.superseded.drain(..) {
-            steps.push(written.step(tables, Some(end), now));
-        }
         // A new leader ends no problem, and writes only those that began after its election.
         let is_new_leader = self.is_new_leader(now);
         let active_causes = self.active_causes();
@@ -666,8 +613,6 @@ impl Entry {
             is_inherited: false,
             lacked_node: None,
             repeated: BTreeSet::new(),
-            diagnoses: BTreeSet::new(),
-            interrupted: None,
         }
     }
 
