@@ -221,8 +221,8 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::DamagedData => FOR_DAMAGED_DATA.to_owned(),
         LoggedError::IncompatibleData => format!(
             "return to the image that wrote the data, and then upgrade as the database's manual says; if the image has \
-             not changed, the files came from elsewhere, so use the version that wrote them, or look for a backup with \
-             `shoal backup ls {name}`, and run shoal backup restore {name}, which sets them aside"
+             not changed, the files came from elsewhere, so use the version that wrote them, or choose an earlier \
+             backup from `shoal backup ls {name}`, and run shoal backup restore {name} --at TIME, which sets them aside"
         ),
     }
 }
