@@ -408,7 +408,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
     ),
 ];
 
-/// How the lines of source code begin that a stack trace quotes. They name a class of errors, but not what has happened.
+/// Prefixes of the source lines in a stack trace. Such a line names an exception class, not the actual error.
 const SOURCE_PREFIXES: [&str; 3] = ["raise ", "except ", "throw "];
 
 pub(super) fn recognize(line: &str) -> Option<LoggedError> {

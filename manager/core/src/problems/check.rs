@@ -198,7 +198,7 @@ pub(super) enum SharedCause {
     RemovedService(String),
     /// Several services on the node may not open their files, as after a `chown` of all volumes.
     FilePermissions(NodeId),
-    /// Several clients of these servers log this error. A log does not tell which server gave it.
+    /// Several clients of these servers log this error. Which of the servers returned it is unknown.
     DatabaseError {
         servers: Vec<ServiceId>,
         error: LoggedError,

@@ -430,7 +430,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     }
 }
 
-/// Lets one message stand for all default backups that fail in this way.
+/// Groups the default backups that have this class of failure into one message.
 fn relate_to_default_backups(finding: &mut Finding, failure: Option<BackupFailure>) {
     if failure == Some(BackupFailure::Storage) {
         finding.add_texts("", "`shoal backup create --all` repeats the other backups too.");

@@ -196,7 +196,7 @@ impl Evidence {
             mount_fault = Some(found.kind);
             leads.push((found.cause, found.fix));
         }
-        // Errors that had cleared in between say nothing about the age of any damage.
+        // If the errors cleared and then returned, date the restore from their return.
         let onset = onset.map(|onset| onset.max(first_reported(check, fault)));
         let logged = logged_cause(check, service, &servers, onset);
         let error = logged.as_ref().map(|logged| logged.error);

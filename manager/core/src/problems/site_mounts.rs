@@ -107,7 +107,7 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<Mount
         // The attribute may protect files that the program only reads.
         MountFaultKind::Immutable if link.activity.logged_error != Some(LoggedError::NotPermitted) => return None,
         MountFaultKind::Immutable => (
-            "has the immutable attribute, so that nobody can write there",
+            "has the immutable attribute, so writes to it fail",
             format!(
                 "Unless it guards the mount point of a missing disk, remove it on {node} with `chattr -i {}`. If it \
                  does, mount that disk, and run {restart}.",
