@@ -27,6 +27,7 @@ mod other_changes;
 mod pauses;
 mod probes;
 mod rate_limits;
+mod recurrences;
 mod refused_visitors;
 mod releases;
 mod reverts;

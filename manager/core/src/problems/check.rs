@@ -248,6 +248,8 @@ pub(super) struct Finding {
     /// Only earlier exits count: the tasks run steadily again, or the job has been updated since. That keeps a problem
     /// open, but is no news.
     pub(super) is_over: bool,
+    /// The known error that the tasks behind a failing route log.
+    pub(super) logged_error: Option<LoggedError>,
 }
 
 impl Finding {
@@ -278,6 +280,8 @@ pub(super) struct Check<'a> {
     pub(super) route_symptom: Option<(Rule, Timestamp)>,
     /// When the route's present problem first was an outage, as opposed to a share of failed requests.
     pub(super) route_down_since: Option<Timestamp>,
+    /// Since when the route has failed for another reason than its open record gives.
+    pub(super) route_failed_anew_at: Option<Timestamp>,
     /// The subject of the next findings. It stays `None` if the object has been removed.
     pub(super) subject: Option<ProblemSubject>,
     /// If several findings belong to one family, only the first counts.
@@ -313,6 +317,7 @@ impl<'a> Check<'a> {
             shared: None,
             lacks_node: false,
             is_over: false,
+            logged_error: None,
         });
         &mut self.findings[index]
     }

@@ -436,6 +436,7 @@ impl Controller {
             now,
             route_symptom: self.tracker.route_symptom(&subject),
             route_down_since: self.tracker.route_down_since(&subject),
+            route_failed_anew_at: self.tracker.route_failed_anew_at(&subject),
             subject: None,
             findings: Vec::new(),
             unknown: Vec::new(),

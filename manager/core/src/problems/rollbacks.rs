@@ -184,23 +184,29 @@ pub(super) fn last_release_at(tables: &Tables, service: &Service, now: Timestamp
     find_culprit(tables, service, now, serves_differently).map(|culprit| culprit.last_at)
 }
 
-/// Returns whether a site of the service was down at the time of a release, and has recovered since. The release has
+/// Returns whether a site of the service was failing at the time of a release, and has recovered since. The release has
 /// then been seen to work, and its rollback may return to the broken version.
-fn was_repair(tables: &Tables, service: &Service, released_at: Timestamp) -> bool {
-    let mut has_recovered = false;
+pub(super) fn was_repair(tables: &Tables, service: &Service, released_at: Timestamp) -> bool {
+    recovery_after(tables, service, released_at).is_some()
+}
+
+/// Returns when the service's sites recovered from the errors that they had at the time of a release.
+fn recovery_after(tables: &Tables, service: &Service, released_at: Timestamp) -> Option<Timestamp> {
+    let mut recovered_at = None;
     for record in tables.problem_records() {
         let problem = &record.problem;
-        let is_outage = problem.rule == Rule::RouteErrors && problem.severity == Severity::Critical;
-        if !is_outage || problem.subject.service != service.spec.name || problem.since >= released_at {
+        let is_of_site = problem.rule == Rule::RouteErrors && problem.subject.service == service.spec.name;
+        if !is_of_site || problem.since >= released_at {
             continue;
         }
         match record.end {
             // A release that removes the failing route has repaired nothing.
-            Some(end) => has_recovered |= end.at >= released_at && !end.is_removed,
-            None => return false,
+            Some(end) if end.at >= released_at && !end.is_removed => recovered_at = recovered_at.max(Some(end.at)),
+            None if problem.severity == Severity::Critical => return None,
+            Some(_) | None => {}
         }
     }
-    has_recovered
+    recovered_at
 }
 
 /// Names the recent release that changed the service's constraints.
@@ -502,7 +508,8 @@ fn first_unproven_revision<'a>(
         }
         if let Some(next) = culprits.last() {
             let was_broken = next.at > since || was_failing_before(tables, service, next.at);
-            if !was_broken && next.at.since(at) >= INCIDENT_WINDOW {
+            let has_repaired = recovery_after(tables, service, at).is_some_and(|recovered_at| recovered_at <= next.at);
+            if !was_broken && (has_repaired || next.at.since(at) >= INCIDENT_WINDOW) {
                 break;
             }
             if !was_broken && next.at.since(at) >= RELEASE_SEEMS_GOOD {

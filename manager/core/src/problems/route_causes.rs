@@ -21,7 +21,7 @@ use super::probes::FailingProbe;
 use super::reverts::incomplete_revert;
 use super::rollbacks::{
     Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
-    rollback_before_errors,
+    rollback_before_errors, was_repair,
 };
 use super::route_labels::set_option;
 use super::route_start::{Start, first_reported};
@@ -94,7 +94,7 @@ pub(super) fn likely_cause(
             NOTHING_NEEDED.to_owned(),
         ));
     }
-    let may_blame_change = !awaits_correction && !follows_node_loss(tables, url);
+    let may_blame_change = !awaits_correction && !rules_out_changes(check, url);
     let mut release = None;
     if may_blame_change {
         release = incomplete_revert(tables, service, since).or_else(|| release_before_errors(tables, service, since));
@@ -345,6 +345,9 @@ fn was_just_corrected(
     dependencies: &Dependencies<'_>,
     fault: Option<ProbeFault>,
 ) -> bool {
+    if check.route_failed_anew_at.is_some() {
+        return false;
+    }
     let tables = check.tables;
     let record = tables.newest_problem_record(&format!("{}:{url}", Rule::RouteErrors));
     let Some(record) = record.filter(|record| record.end.is_none() && record.problem.caused_by.is_none()) else {
@@ -366,6 +369,12 @@ fn was_just_corrected(
 /// Returns whether a user has rolled the service back after its errors began, so recently that the nodes still count them.
 fn was_just_rolled_back(check: &Check<'_>, service: &Service, since: Timestamp) -> bool {
     last_rollback_at(check.tables, service).is_some_and(|at| at > since && check.now.since(at) < ERROR_RATE_LINGERS)
+}
+
+/// Returns whether no release is to blame. If the route fails anew, it has worked since the last one, because a later
+/// release would have ended the earlier record.
+fn rules_out_changes(check: &Check<'_>, url: &str) -> bool {
+    check.route_failed_anew_at.is_some() || follows_node_loss(check.tables, url)
 }
 
 /// Returns whether the route's errors began with the loss of a node, and are still recorded as its effect. The error rate
@@ -522,6 +531,7 @@ pub(super) fn change_nearby(
     for other in needed_in_stack(tables, service, dependencies) {
         if let Some(release) = release_before_errors(tables, other, since)
             && release.explains(onset)
+            && !last_release_at(tables, other, since).is_some_and(|at| was_repair(tables, service, at))
         {
             let cause = format!(
                 "The site may need {}, which has changed. {}",

@@ -65,6 +65,9 @@ pub(super) fn first_reported(check: &Check<'_>, fault: Option<ProbeFault>) -> Ti
 /// Returns the start of the route's recorded problem, or else of its pending one. Slowness that follows errors belongs
 /// to their incident, but earlier slowness does not date errors.
 pub(super) fn failing_since(check: &Check<'_>, url: &str, fault: Option<ProbeFault>) -> Timestamp {
+    if let Some(at) = check.route_failed_anew_at {
+        return at;
+    }
     for rule in [rule_of(fault), Rule::RouteErrors] {
         if let Some(record) = check.tables.newest_problem_record(&format!("{rule}:{url}"))
             && record.end.is_none()

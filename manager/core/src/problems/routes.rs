@@ -147,6 +147,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     if !has_own_cause && !lacks_sign_in && !is_refused {
         relate_to_nodes(tables, observed, finding, service, &dependencies, since);
     }
+    finding.logged_error = logged_error;
     relate_to_database(tables, finding, service, logged_error);
     // A site with several names gives one message.
     finding.suspects.extend(route_suspects(tables, service));

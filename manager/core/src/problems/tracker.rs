@@ -22,6 +22,7 @@ use shoal_proto::model::{
 
 use super::check::{AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, family};
 use super::probes::has_probe;
+use super::recurrences::Recurrence;
 use super::releases::{has_release_since, has_update_since};
 use super::shared_causes::{first_command, repair};
 use crate::alerts::{delay_cap, is_due, silenced_until, skip_unheard};
@@ -59,6 +60,7 @@ struct Entry {
     lacked_node: Option<bool>,
     /// The rules that have only repeated the current record.
     repeated: BTreeSet<Rule>,
+    recurrence: Recurrence,
 }
 
 /// A problem as its record was last written.
@@ -121,6 +123,7 @@ impl Tracker {
                 shared: None,
                 lacks_node: false,
                 is_over: false,
+                logged_error: None,
             };
             let mut entry = Entry::new(finding, counts_from);
             entry.written = Some(written);
@@ -167,6 +170,12 @@ impl Tracker {
         self.entries
             .get(&Key::new(subject.clone(), Rule::RouteErrors))?
             .down_since
+    }
+
+    /// Returns since when the route has failed for another reason than its open record gives.
+    pub(super) fn route_failed_anew_at(&self, subject: &Subject) -> Option<Timestamp> {
+        let entry = self.entries.get(&Key::new(subject.clone(), Rule::RouteErrors))?;
+        entry.end_of_earlier_incident().map(|_| entry.rule_since)
     }
 
     /// Returns the routes that have errors or are slow, each with the name of its service.
@@ -276,6 +285,12 @@ impl Tracker {
         }
         if let Some(cleared) = entry.cleared.take() {
             entry.counts_from = entry.counts_from + now.since(cleared.at);
+            if entry.written.is_some() {
+                entry.recurrence.add_return(cleared);
+            }
+        }
+        if let Some(error) = finding.logged_error {
+            entry.recurrence.add_error(error);
         }
         if finding.cause.is_none()
             && let Some(earlier) = &entry.finding.cause
@@ -524,6 +539,8 @@ impl Tracker {
                     }
                 } else if adds_record {
                     steps.extend(entry.replace_record(tables, problem, random, now));
+                } else if let Some(end) = entry.end_of_earlier_incident() {
+                    steps.extend(entry.renew_record(tables, problem, end, random, now));
                 } else {
                     if entry.written.is_none() {
                         entry.lacked_node = Some(entry.finding.lacks_node);
@@ -613,6 +630,7 @@ impl Entry {
             is_inherited: false,
             lacked_node: None,
             repeated: BTreeSet::new(),
+            recurrence: Recurrence::default(),
         }
     }
 
@@ -752,6 +770,52 @@ impl Entry {
         steps
     }
 
+    /// Returns when the recorded errors of a route cleared, if it now fails for another reason. A route whose errors are
+    /// or were an effect is left to the message about their cause.
+    fn end_of_earlier_incident(&self) -> Option<ProblemEnd> {
+        let written = self.written.as_ref()?;
+        if self.cleared.is_some() || written.problem.caused_by.is_some() || self.finding.cause.is_some() {
+            return None;
+        }
+        self.recurrence.end_of_earlier_incident()
+    }
+
+    /// Ends the record of a route's earlier incident and opens that of the new one. Both happen at once, so that no end
+    /// is announced alone while the site fails.
+    fn renew_record(
+        &mut self,
+        tables: &Tables,
+        mut problem: Problem,
+        end: ProblemEnd,
+        random: &mut Random,
+        now: Timestamp,
+    ) -> Vec<Step> {
+        problem.since = self.rule_since;
+        self.finding.problem.since = self.rule_since;
+        self.down_since = (problem.severity == Severity::Critical).then_some(self.rule_since);
+        self.recurrence.renew();
+        let written = Written {
+            id: random.id(),
+            problem,
+            at: now,
+        };
+        let start = written.step(tables, None, now);
+        let earlier = self.written.replace(written);
+        let end = earlier.map(|earlier| earlier.step(tables, Some(end), now));
+        end.into_iter().chain([start]).collect()
+    }
+
+    /// Returns whether the site has had a release since its errors cleared, so that errors which follow are news. The
+    /// release may instead be an attempt to repair a site whose errors come and go.
+    fn has_release_after_recovery(&self, tables: &Tables) -> bool {
+        let problem = &self.finding.problem;
+        if family(problem.rule) != Rule::RouteErrors || self.finding.cause.is_some() || self.recurrence.has_returned() {
+            return false;
+        }
+        self.cleared
+            .is_some_and(|end| has_release_since(tables, &problem.subject.service, end.at))
+    }
+
     /// Returns whether a recovering problem ends before its quiet period does.
     fn ends_early(&self, tables: &Tables, cause: Option<&Entry>, now: Timestamp) -> bool {
         let Some(Written { id, problem, .. }) = &self.written else {
@@ -765,7 +829,7 @@ impl Entry {
             .is_some_and(|record| record.announced.is_empty());
         let healed_in_silence = is_unheard && silenced_until(tables, problem, now).is_some();
         let is_removed = self.cleared.is_some_and(|end| end.is_removed);
-        is_removed || has_cause_ended || healed_in_silence
+        is_removed || has_cause_ended || healed_in_silence || self.has_release_after_recovery(tables)
     }
 
     /// Returns the problem to write now, or `None` if it does not fire yet or its record needs no update.
@@ -773,13 +837,15 @@ impl Entry {
         let found = &self.finding.problem;
         let mut delay = delay_cap(tables, self.finding.delay);
         let mut caused_by = None;
+        let is_new_incident = self.end_of_earlier_incident().is_some();
+        let lacks_record = self.written.is_none() || is_new_incident;
         if let Some(cause) = cause {
             // An effect is not written before its cause.
             let written_cause = cause.written.as_ref()?;
             caused_by = Some(written_cause.problem.key());
             // An effect skips most of its own delay, so that the message about the cause can list it.
             delay = delay.min(PROBLEM_LISTED_AFTER);
-        } else if self.written.is_none() && found.rule == Rule::RouteErrors && found.severity == Severity::Warning {
+        } else if lacks_record && found.rule == Rule::RouteErrors && found.severity == Severity::Warning {
             // A total outage begins as a small share of the recent requests, and takes this long to show.
             delay = delay.max(ROUTE_DOWN_DELAY);
         }
@@ -796,8 +862,8 @@ impl Entry {
         if self.finding.is_over && (self.has_new_rule() || loses_cause) {
             return None;
         }
-        if self.has_new_rule() {
-            // The new rule waits for its own delay, and an improvement for the quiet period too.
+        if self.has_new_rule() || is_new_incident {
+            // Either waits for its own delay, and an improvement for the quiet period too.
             if found.severity < old.severity {
                 delay = delay.max(delay_cap(tables, PROBLEM_QUIET));
             }

@@ -13,6 +13,7 @@ mod lost_pages;
 mod managers;
 mod probed_releases;
 mod rate_limits;
+mod recurrences;
 mod refused_visitors;
 mod rejoined;
 mod reverts;

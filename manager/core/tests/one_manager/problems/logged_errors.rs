@@ -76,7 +76,7 @@ pub(super) fn failing_swarm(
 }
 
 /// Sends one report of the failing site, and waits for the next to be due.
-fn report_failure(swarm: &mut Swarm, logs: &[(&str, LoggedError)], mount_fault: Option<&MountFault>) {
+pub(super) fn report_failure(swarm: &mut Swarm, logs: &[(&str, LoggedError)], mount_fault: Option<&MountFault>) {
     let mut report = HealthReport::default();
     report.route_probes.push(ProbeFinding {
         url: SITE.to_owned(),

@@ -1,0 +1,56 @@
+//! Distinguishes a route whose errors come and go from one that fails anew while its record is still open.
+//!
+//! Errors that return normally belong to the recorded incident, so that a route which flaps gives one message. They are
+//! a new incident if the site now logs another known error.
+
+use std::collections::BTreeSet;
+
+use shoal_proto::model::{LoggedError, ProblemEnd};
+
+/// What has happened to a problem since its record was written.
+#[derive(Debug, Default)]
+pub(super) struct Recurrence {
+    /// The errors that the site logged before the problem first cleared. Its message stands for them.
+    announced_errors: BTreeSet<LoggedError>,
+    /// When the problem last cleared, if it has returned.
+    interruption: Option<ProblemEnd>,
+    /// The last error that the site has logged since that return.
+    later_error: Option<LoggedError>,
+}
+
+impl Recurrence {
+    /// Notes that the recorded problem has returned after it had cleared at `end`.
+    pub(super) fn add_return(&mut self, end: ProblemEnd) {
+        self.interruption = Some(end);
+        self.later_error = None;
+    }
+
+    pub(super) fn add_error(&mut self, error: LoggedError) {
+        if self.has_returned() {
+            self.later_error = Some(error);
+        } else {
+            self.announced_errors.insert(error);
+        }
+    }
+
+    pub(super) fn has_returned(&self) -> bool {
+        self.interruption.is_some()
+    }
+
+    /// Returns the end of the recorded incident, if the present errors are another one.
+    pub(super) fn end_of_earlier_incident(&self) -> Option<ProblemEnd> {
+        let error = self.later_error?;
+        if self.announced_errors.contains(&error) {
+            return None;
+        }
+        self.interruption
+    }
+
+    /// Starts over for the record of the new incident.
+    pub(super) fn renew(&mut self) {
+        *self = Self {
+            announced_errors: self.later_error.into_iter().collect(),
+            ..Self::default()
+        };
+    }
+}
