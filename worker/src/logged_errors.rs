@@ -114,10 +114,10 @@ impl ErrorWatch {
             }
         }
         counts.retain(|_, count| *count >= LOGGED_ERROR_REPEATS);
-        // One failed statement makes the rest of its transaction fail, so that error is often the most frequent.
+        // An effect is often more frequent than its cause, as when one statement fails the rest of its transaction.
         let rank = |(error, count): &(LoggedError, usize)| {
-            let is_effect = *error == LoggedError::AbortedTransaction;
-            (error.is_root_cause(), !is_effect, *count)
+            let is_specific = *error != LoggedError::Exception;
+            (error.is_root_cause(), is_specific, !error.may_be_an_effect(), *count)
         };
         let (error, _) = counts.into_iter().max_by_key(rank)?;
         Some(error)
@@ -147,7 +147,9 @@ fn last_error(records: &[LogRecord]) -> Option<LoggedError> {
         .rev()
         .filter(|record| !is_in_stack_trace(&record.line))
         .take(LOGGED_ERROR_LAST_LINES)
-        .find_map(|record| recognize(&String::from_utf8_lossy(&record.line)))
+        .filter_map(|record| recognize(&String::from_utf8_lossy(&record.line)))
+        // The exit itself says as much.
+        .find(|error| *error != LoggedError::Exception)
 }
 
 /// Node.js indents the cause of an error like the frames around it.
@@ -205,6 +207,8 @@ mod tests {
         for (cause, effect) in [
             (LoggedError::ExpiredPassword, LoggedError::Login),
             (LoggedError::DuplicateKey, LoggedError::AbortedTransaction),
+            (LoggedError::NoSpace, LoggedError::SaveFailed),
+            (LoggedError::InvalidJson, LoggedError::Exception),
         ] {
             let mut errors = vec![(cause, Duration::ZERO); LOGGED_ERROR_REPEATS];
             errors.extend([(effect, Duration::ZERO); 10]);

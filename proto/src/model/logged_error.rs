@@ -33,6 +33,12 @@ pub enum LoggedError {
     /// The missing file is in `/run/secrets`.
     MissingSecret,
     PidFile,
+    /// A server's certificate does not belong to its private key.
+    KeyMismatch,
+    InvalidJson,
+    Encoding,
+    /// A common exception of the language, which says only that the code did not expect its input.
+    Exception,
 
     // Its connections to servers
     NameLookup,
@@ -42,6 +48,13 @@ pub enum LoggedError {
     Certificate,
     /// A server's certificate is for another host name.
     CertificateName,
+    /// The program and a server have no version or cipher of TLS in common, or only one of them uses TLS.
+    TlsHandshake,
+    ClientCertificate,
+    /// A certificate or a token is from the future, or a server finds the request's time wrong.
+    Clock,
+    /// A server accepts the connection, but does not answer in time.
+    ReadTimeout,
     Login,
     /// PostgreSQL tells this only to its own log. Its client sees a wrong password.
     ExpiredPassword,
@@ -55,10 +68,23 @@ pub enum LoggedError {
     ApiForbidden,
     ApiQuota,
     ApiFailure,
+    /// Any other 4xx status.
+    ApiRefusal,
+    RedirectLoop,
+    MailRefused,
 
     // Its database
     MissingDatabase,
     Schema,
+    /// The tables exist, but a query does not fit their types, constraints or functions.
+    QueryMismatch,
+    MissingPartition,
+    /// The database starts, recovers or shuts down.
+    DatabaseNotReady,
+    /// A query or a value exceeds one of the database's settings.
+    DatabaseLimit,
+    /// The database has forgotten a prepared statement, a script or a consumer group, or can no longer use it.
+    LostSetup,
     Privilege,
     Lock,
     QueryTimeout,
@@ -75,6 +101,10 @@ pub enum LoggedError {
     WrongKeyType,
     /// A Lua script or a function keeps Redis from answering.
     BusyScript,
+    /// Redis refuses writes because it cannot save its data.
+    SaveFailed,
+    /// Redis refuses commands because it lacks a replica, its primary or a part of its cluster.
+    MissingPeer,
     DamagedData,
     IncompatibleData,
     DataInUse,
@@ -102,6 +132,9 @@ impl LoggedError {
                     | Self::CacheFull
                     | Self::WrongKeyType
                     | Self::BusyScript
+                    | Self::DatabaseNotReady
+                    | Self::SaveFailed
+                    | Self::MissingPeer
             )
     }
 
@@ -116,6 +149,10 @@ impl LoggedError {
                 | Self::ConnectionLimit
                 | Self::MissingDatabase
                 | Self::Schema
+                | Self::QueryMismatch
+                | Self::MissingPartition
+                | Self::DatabaseLimit
+                | Self::LostSetup
                 | Self::Privilege
                 | Self::DuplicateKey
                 | Self::RefusedValue
@@ -124,6 +161,23 @@ impl LoggedError {
                 | Self::Lock
                 | Self::QueryTimeout
                 | Self::ReadOnlyDatabase
+        )
+    }
+
+    /// Returns whether this error often only follows from another, which then explains more.
+    #[must_use]
+    pub fn may_be_an_effect(self) -> bool {
+        matches!(
+            self,
+            Self::AbortedTransaction
+                | Self::ApiFailure
+                | Self::ApiRefusal
+                | Self::DatabaseNotReady
+                | Self::Exception
+                | Self::InvalidJson
+                | Self::MissingFile
+                | Self::ReadTimeout
+                | Self::SaveFailed
         )
     }
 

@@ -55,6 +55,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "database disk image is malformed",
             "database page corruption",
             "bad file format reading the append only file",
+            "contains unexpected zero page",
+            "missing chunk number *for toast value",
         ],
     ),
     (
@@ -90,6 +92,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "command denied to user",
             "violates row-level security policy",
             "noperm *has no permissions",
+            "must be owner of ",
         ],
     ),
     (
@@ -108,6 +111,69 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (
+        LoggedError::QueryMismatch,
+        &[
+            "operator does not exist: ",
+            "function *) does not exist",
+            "type \"*\" does not exist",
+            "schema \"*\" does not exist",
+            "no unique or exclusion constraint matching",
+            "but expression is of type",
+            "column reference *is ambiguous",
+            "materialized view *has not been populated",
+            "does not have a replica identity",
+            "could not access file \"$libdir/",
+        ],
+    ),
+    (
+        LoggedError::MissingPartition,
+        &["no partition of relation", "table has no partition for value"],
+    ),
+    (
+        LoggedError::DatabaseNotReady,
+        &[
+            "the database system is starting up",
+            "the database system is in recovery mode",
+            "the database system is shutting down",
+            "the database system is not *accepting connections",
+            "is loading the dataset in memory",
+        ],
+    ),
+    (
+        LoggedError::DatabaseLimit,
+        &[
+            "out of shared memory",
+            "exceeds temp_file_limit",
+            "index row size *exceeds",
+            "stack depth limit exceeded",
+            "bigger than 'max_allowed_packet'",
+            "protocol error: invalid bulk length",
+            "string exceeds maximum allowed size",
+            "db index is out of range",
+        ],
+    ),
+    (
+        LoggedError::LostSetup,
+        &[
+            "prepared statement *does not exist",
+            "cached plan must not change result type",
+            "no matching script",
+            "nogroup no such",
+        ],
+    ),
+    (
+        LoggedError::SaveFailed,
+        &["misconf redis is configured to", "misconf errors writing to the aof"],
+    ),
+    (
+        LoggedError::MissingPeer,
+        &[
+            "not enough good replicas to write",
+            "link with master is down",
+            "clusterdown ",
+        ],
+    ),
+    (
         LoggedError::ExpiredPassword,
         &["has an expired password", "your password has expired"],
     ),
@@ -119,6 +185,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "wrongpass ",
             "noauth authentication",
             "authenticationerror: authentication required",
+            "called without any password configured",
+            "no password supplied",
         ],
     ),
     (
@@ -183,6 +251,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "is not permitted to log in",
             "is not currently accepting connections",
             "is not allowed to connect to this",
+            "is running in protected mode",
         ],
     ),
     (
@@ -201,7 +270,10 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "violates foreign key constraint",
             "violates check constraint",
             "value too long for type",
+            "violates exclusion constraint",
             "integer out of range",
+            "is out of range for type",
+            "numeric field overflow",
             "invalid input syntax for type",
             "invalid input value for enum",
             "a foreign key constraint fails",
@@ -251,6 +323,35 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "429 client error",
             "failed with status code 429",
             "ratelimiterror",
+            "error*429 too many requests",
+        ],
+    ),
+    (
+        LoggedError::RedirectLoop,
+        &[
+            "toomanyredirects",
+            "redirect count exceeded",
+            "maximum number of redirects exceeded",
+            "redirect error that would lead to an infinite loop",
+        ],
+    ),
+    (
+        LoggedError::ApiRefusal,
+        &[
+            "httperror 4",
+            "http error 4",
+            " client error: *for url",
+            "failed with status code 4",
+        ],
+    ),
+    (
+        LoggedError::MailRefused,
+        &[
+            "smtprecipientsrefused",
+            "smtpsenderrefused",
+            "smtpdataerror",
+            "all recipients were rejected",
+            "mail command failed: 5",
         ],
     ),
     (
@@ -284,6 +385,38 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (LoggedError::CacheFull, &["command not allowed when used memory"]),
+    (
+        LoggedError::Clock,
+        &[
+            "certificate is not yet valid",
+            "requesttimetooskewed",
+            "the token is not yet valid",
+            "jwt not active",
+        ],
+    ),
+    (
+        LoggedError::KeyMismatch,
+        &["key values mismatch", "key_values_mismatch"],
+    ),
+    (
+        LoggedError::ClientCertificate,
+        &[
+            "alert certificate required",
+            "connection requires a valid client certificate",
+            "certificate authentication failed for user",
+        ],
+    ),
+    (
+        LoggedError::TlsHandshake,
+        &[
+            "wrong version number",
+            "[ssl: unsupported_protocol]",
+            "alert protocol version",
+            "alert handshake failure",
+            "dh key too small",
+            "server does not support ssl",
+        ],
+    ),
     (
         LoggedError::CertificateName,
         &[
@@ -323,7 +456,13 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "java.net.unknownhostexception",
         ],
     ),
-    (LoggedError::WrongKeyType, &["wrongtype operation against a key"]),
+    (
+        LoggedError::WrongKeyType,
+        &[
+            "wrongtype operation against a key",
+            "value is not an integer or out of range",
+        ],
+    ),
     (LoggedError::BusyScript, &["is busy running a script"]),
     (
         LoggedError::Unreachable,
@@ -369,12 +508,14 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "connection error and is not queryable",
             "error: connection is closed.",
             "error: the client is closed",
+            "terminating connection due to idle",
         ],
     ),
     (
         LoggedError::MissingCode,
         &[
             "no module named ",
+            "cannot import name '",
             "cannot find module '",
             "cannot find package '",
             "cannot load such file -- ",
@@ -406,6 +547,56 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "java.nio.file.nosuchfileexception",
         ],
     ),
+    (
+        LoggedError::ReadTimeout,
+        &[
+            "read timed out",
+            ".readtimeout",
+            "net::readtimeout",
+            "the read operation timed out",
+            "the operation was aborted due to timeout",
+            "headerstimeouterror",
+            "timeout of *ms exceeded",
+            "connection timed out) while reading response header",
+        ],
+    ),
+    (
+        LoggedError::InvalidJson,
+        &[
+            "jsondecodeerror",
+            "is not valid json",
+            "unexpected end of json input",
+            " in json at position ",
+            "json::parsererror",
+        ],
+    ),
+    (
+        LoggedError::Encoding,
+        &[
+            "unicodeencodeerror",
+            "unicodedecodeerror",
+            "invalid byte sequence for encoding",
+            "has no equivalent in encoding",
+            "incorrect string value: ",
+        ],
+    ),
+    (
+        LoggedError::Exception,
+        &[
+            "attributeerror",
+            "indexerror",
+            "keyerror",
+            "nameerror",
+            "nomethoderror",
+            "nullpointerexception",
+            "rangeerror",
+            "referenceerror",
+            "runtime error: ",
+            "typeerror",
+            "valueerror",
+            "zerodivisionerror",
+        ],
+    ),
 ];
 
 /// Prefixes of the source lines in a stack trace. Such a line names an exception class, not the actual error.
@@ -428,6 +619,10 @@ pub(super) fn recognize(line: &str) -> Option<LoggedError> {
         LoggedError::MissingVariable | LoggedError::MissingFile | LoggedError::MissingSecret
     );
     if may_be_optional && line.contains("warn") {
+        return None;
+    }
+    // Node.js wraps every error of a request in this one.
+    if *error == LoggedError::Exception && line.contains("fetch failed") {
         return None;
     }
     Some(*error)
@@ -543,7 +738,7 @@ mod tests {
             ),
             (
                 "upstream timed out (110: Connection timed out) while reading response header from upstream",
-                None,
+                Some(LoggedError::ReadTimeout),
             ),
             (
                 "Error [ERR_TLS_CERT_ALTNAME_INVALID]: Hostname/IP does not match certificate's altnames",
@@ -574,6 +769,43 @@ mod tests {
             ("WARN environment variable SENTRY_DSN is not set", None),
             (r#"the page does not exist: relation "orders""#, None),
             (r#""GET /too-many-open-files HTTP/1.1" 404"#, None),
+        ] {
+            assert_eq!(recognize(line), error, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_vague_phrase_yields_to_a_precise_one() {
+        for (line, error) in [
+            ("HTTPError: HTTP Error 410: Gone", Some(LoggedError::ApiRefusal)),
+            ("HTTPError: HTTP Error 429: Slow down", Some(LoggedError::ApiQuota)),
+            (
+                "HTTP Error 302: The HTTP server returned a redirect error that would lead to an infinite loop.",
+                Some(LoggedError::RedirectLoop),
+            ),
+            (
+                "SSLCertVerificationError: certificate verify failed: certificate is not yet valid",
+                Some(LoggedError::Clock),
+            ),
+            (
+                r#"SyntaxError: Unexpected token '<', "<html>" is not valid JSON"#,
+                Some(LoggedError::InvalidJson),
+            ),
+            (
+                "ERROR:  function uuid_generate_v4() does not exist",
+                Some(LoggedError::QueryMismatch),
+            ),
+            (
+                r#"ERROR:  prepared statement "s1" does not exist"#,
+                Some(LoggedError::LostSetup),
+            ),
+            (
+                "MISCONF Errors writing to the AOF file: No space left on device",
+                Some(LoggedError::NoSpace),
+            ),
+            ("KeyError: 'price'", Some(LoggedError::Exception)),
+            ("TypeError: fetch failed", None),
+            ("    except KeyError:", None),
         ] {
             assert_eq!(recognize(line), error, "{line}");
         }

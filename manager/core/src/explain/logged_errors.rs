@@ -53,7 +53,8 @@ const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the ex
     ALTER ROLE NAME VALID UNTIL 'infinity' in PostgreSQL, or ALTER USER with a new password in MySQL";
 const FOR_ACCESS_RULE: &str = "if the role may not log in, run ALTER ROLE NAME LOGIN; if the log names pg_hba.conf, \
     admit the whole subnet of the service's network there; if the database accepts no connections, run ALTER DATABASE \
-    NAME ALLOW_CONNECTIONS true from another one, such as template1";
+    NAME ALLOW_CONNECTIONS true from another one, such as template1; if Redis is in protected mode, give it a \
+    password";
 const FOR_MISSING_DATABASE: &str = "correct the database's name in the settings, or give a renamed database its \
     name back; create it only if it is new, and restore a backup if it was dropped";
 const FOR_SCHEMA: &str = "run the migration that this version needs, or deploy the version that matches the database; \
@@ -67,10 +68,46 @@ const FOR_READ_ONLY_DATABASE: &str = "point it at the primary server, or turn of
 const FOR_BUSY_SCRIPT: &str = "end the script with SCRIPT KILL in redis-cli, and correct it; if it has already \
     written, only a restart of Redis ends it, which loses the data that Redis has not saved";
 const FOR_WRONG_KEY_TYPE: &str =
-    "find the key that the failing command uses, and set it aside with RENAME in redis-cli";
+    "find the key that the failing command uses, and correct its value or set it aside with RENAME in redis-cli";
 const FOR_CACHE_FULL: &str = "raise maxmemory, or if Redis holds only a cache, set maxmemory-policy to allkeys-lru";
 const FOR_DAMAGED_DATA: &str = "check the database's disk; if the log names a repair tool, try it on a copy of the \
     files, and otherwise restore a backup";
+const FOR_KEY_MISMATCH: &str = "give it the private key for which the certificate was issued, and deploy it; in a file \
+    with a chain, the server's own certificate must come first";
+const FOR_INVALID_JSON: &str = "find where the text comes from: a server that it calls may return an error page or \
+    another format, which its provider must correct, or a file or a cached value may be damaged";
+const FOR_ENCODING: &str = "make the program, its data and its database's client_encoding use UTF-8, as with \
+    LANG=C.UTF-8, and convert the file or the value that the log names";
+const FOR_EXCEPTION: &str = "read which line fails, and on which value; if the code has not changed, its input has, \
+    so correct the new row, file or cached value, or adapt the code to the changed answer of an API";
+const FOR_TLS_HANDSHAKE: &str = "check that the program calls the server's port for TLS, and that the server still \
+    uses TLS there; otherwise update the side that offers only old versions or ciphers";
+const FOR_CLIENT_CERTIFICATE: &str = "get a client certificate that the server accepts, and give it to the program as a \
+    secret; or have the server's owner drop that demand";
+const FOR_CLOCK: &str = "correct the clock of the task's node or of that server, as with timedatectl set-ntp true; if \
+    both are right, the certificate was installed before its first day, so return to the previous one";
+const FOR_READ_TIMEOUT: &str = "repair the server that the failing page calls, or look at its provider's status page; if it \
+    is only slow, raise the program's timeout";
+const FOR_API_REFUSAL: &str = "look up the status in the log, and that provider's notices: 404 or 410 means a wrong URL or \
+    a retired API, 402 an unpaid account, and 400 or 422 a request that it no longer accepts; then correct the account, \
+    the URL or the request";
+const FOR_REDIRECT_LOOP: &str = "check the scheme and the path of the URL that it calls; if they are right, have that \
+    server's owner correct its redirect";
+const FOR_MAIL_REFUSED: &str = "read the mail server's reason in the log, and correct the sender's address, its domain or \
+    the account's limits at that provider";
+const FOR_QUERY_MISMATCH: &str = "undo or complete the last change of the schema, so that the type, function, extension, \
+    view or constraint that the log names is as the program expects, or deploy the version that matches the database";
+const FOR_MISSING_PARTITION: &str = "create the partition for the row that the database's log shows, with CREATE TABLE \
+    ... PARTITION OF; then repair the job that should create partitions in advance";
+const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads or recovers its data; if it keeps \
+    crashing, remove that cause; if it shuts down or waits as a standby, end that state or restart it";
+const FOR_DATABASE_LIMIT: &str = "raise the database's setting, or make the query or the value smaller; the database's \
+    log names the setting, except for max_locks_per_transaction in PostgreSQL, and proto-max-bulk-len or databases \
+    in Redis";
+const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of its \
+    data directory; then run BGSAVE in redis-cli, and do not restart Redis before that has succeeded";
+const FOR_MISSING_PEER: &str = "bring back the server that INFO replication or CLUSTER INFO in redis-cli shows as missing; \
+    if it is gone for good, run CONFIG SET min-replicas-to-write 0 on a primary, or REPLICAOF NO ONE on a replica";
 
 /// Continues "Its log reports".
 pub(crate) fn describe(error: LoggedError) -> &'static str {
@@ -96,6 +133,13 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::MissingFile => "a missing file",
         LoggedError::MissingSecret => "that a file in /run/secrets does not exist",
         LoggedError::PidFile => "that it finds the PID file of another run, which a killed program leaves behind",
+        LoggedError::KeyMismatch => "that its certificate does not match its private key",
+        LoggedError::InvalidJson => "that it receives or reads text which is not valid JSON",
+        LoggedError::Encoding => "text in another character encoding than it expects",
+        LoggedError::Exception => "an exception in the program's own code",
+        LoggedError::ApiRefusal => "that a server which it calls refuses its requests with a 4xx status",
+        LoggedError::RedirectLoop => "that a server which it calls redirects in a loop",
+        LoggedError::MailRefused => "that a mail server refuses its messages",
         LoggedError::ApiKey => "that a server which it calls rejects its API key or password",
         LoggedError::ApiForbidden => "that a server which it calls refuses its requests with status 403",
         LoggedError::ApiQuota => "that an API which it calls refuses further requests with status 429",
@@ -112,6 +156,10 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::BusyScript => "that a script keeps Redis busy",
         LoggedError::Certificate => "that a server's certificate has expired or is not trusted",
         LoggedError::CertificateName => "that a server's certificate is for another host name",
+        LoggedError::TlsHandshake => "that the TLS handshake with a server fails",
+        LoggedError::ClientCertificate => "that a server demands a client certificate which it lacks",
+        LoggedError::Clock => "a certificate or a token that is not valid yet, or a wrong clock",
+        LoggedError::ReadTimeout => "that a server which it calls does not answer in time",
         LoggedError::AccessRule => "that the database's access rules refuse the login",
         LoggedError::Login => "that the database rejects the user name or the password",
         LoggedError::ExpiredPassword => "that the password of a database user has expired",
@@ -120,6 +168,13 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::ClosedConnection => "that it uses a connection that has been closed",
         LoggedError::MissingDatabase => "that the database does not exist",
         LoggedError::Schema => "that a table or a column does not exist",
+        LoggedError::QueryMismatch => "that a query does not match the database's types, functions or constraints",
+        LoggedError::MissingPartition => "that a table has no partition for a new row",
+        LoggedError::DatabaseNotReady => "that the database is starting, recovering or shutting down",
+        LoggedError::DatabaseLimit => "that a query or a value exceeds a limit of the database",
+        LoggedError::LostSetup => "that the database has lost a prepared statement, a script or a consumer group",
+        LoggedError::SaveFailed => "that Redis refuses writes, because it cannot save its data",
+        LoggedError::MissingPeer => "that Redis refuses commands, because a replica, its primary or a shard is missing",
         LoggedError::Privilege => "that the database user lacks a privilege",
         LoggedError::DuplicateKey => "that the database refuses a duplicate key",
         LoggedError::Lock => "that another session holds a lock in the database",
@@ -140,26 +195,12 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
     let restart = format!("`shoal service update --force {name}`");
     match error {
         LoggedError::OpenFiles => more_open_files(spec, &restart),
-        LoggedError::Threads => {
-            more_processes(spec).unwrap_or_else(|| format!("if it leaks processes or threads, {restart} ends them"))
-        }
-        LoggedError::HeapFull => format!(
-            "if it leaks memory, {restart} frees that; otherwise raise the runtime's limit, such as -Xmx, \
-             --max-old-space-size or memory_limit"
-        ),
-        LoggedError::NoSpace => format!(
-            "find the full mount with `shoal service exec {name} df -h`, or with df on its node, and free or enlarge \
-             it; df -i shows a lack of inodes"
-        ),
+        LoggedError::Threads => for_threads(spec, &restart),
+        LoggedError::HeapFull => for_full_heap(&restart),
+        LoggedError::NoSpace => for_no_space(name),
         LoggedError::ReadOnlyFiles => for_read_only_files(spec).to_owned(),
-        LoggedError::LocalAddress => format!(
-            "if it opens many connections, free their ports with {restart}, and make it close or reuse them; if it \
-             cannot listen, give it the address 0.0.0.0"
-        ),
-        LoggedError::MissingVariable => format!(
-            "set the variable that the log names with `shoal service update --env-add NAME=VALUE {name}`{}",
-            in_compose_file(spec, "environment.NAME", "VALUE")
-        ),
+        LoggedError::LocalAddress => for_local_address(&restart),
+        LoggedError::MissingVariable => for_missing_variable(spec),
         LoggedError::Configuration => for_configuration(spec),
         LoggedError::MissingFile => for_missing_file(spec),
         LoggedError::MissingSecret => for_missing_secret(spec),
@@ -167,22 +208,11 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::WrongKeyType => FOR_WRONG_KEY_TYPE.to_owned(),
         LoggedError::BusyScript => FOR_BUSY_SCRIPT.to_owned(),
         LoggedError::PidFile => for_pid_file(spec, slot),
-        LoggedError::ConnectionLimit => format!(
-            "restart the client that holds the connections, as with {restart} if it is this one; in PostgreSQL, the \
-             column client_addr of pg_stat_activity shows it; then give the clients smaller pools, or raise the \
-             database's limit"
-        ),
-        LoggedError::PoolExhausted => {
-            format!("free the pool with {restart}; then look for a leak or slow queries, or enlarge the pool")
-        }
-        LoggedError::ClosedConnection => format!(
-            "make it connect again with {restart}; the server's log may say why it closed the connection, as after an \
-             idle timeout; the failure returns until you remove that cause, or the program reconnects by itself"
-        ),
-        LoggedError::AbortedTransaction => format!(
-            "give it new connections with {restart}; then look further back in the log for the statement that failed \
-             first, and make the program roll back after an error"
-        ),
+        LoggedError::ConnectionLimit => for_connection_limit(&restart),
+        LoggedError::PoolExhausted => for_exhausted_pool(&restart),
+        LoggedError::ClosedConnection => for_closed_connection(&restart),
+        LoggedError::AbortedTransaction => for_aborted_transaction(&restart),
+        LoggedError::LostSetup => for_lost_setup(&restart),
         LoggedError::DataInUse => for_data_in_use(spec),
         LoggedError::EmptyLockFile => for_empty_lock_file(spec, slot),
         LoggedError::Unknown => format!("read `shoal service logs {name}`"),
@@ -219,12 +249,98 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::ReadOnlyDatabase => FOR_READ_ONLY_DATABASE.to_owned(),
         LoggedError::CacheFull => FOR_CACHE_FULL.to_owned(),
         LoggedError::DamagedData => FOR_DAMAGED_DATA.to_owned(),
-        LoggedError::IncompatibleData => format!(
-            "return to the image that wrote the data, and then upgrade as the database's manual says; if the image has \
-             not changed, the files came from elsewhere, so use the version that wrote them, or choose an earlier \
-             backup from `shoal backup ls {name}`, and run shoal backup restore {name} --at TIME, which sets them aside"
-        ),
+        LoggedError::IncompatibleData => for_incompatible_data(name),
+        LoggedError::KeyMismatch => FOR_KEY_MISMATCH.to_owned(),
+        LoggedError::InvalidJson => FOR_INVALID_JSON.to_owned(),
+        LoggedError::Encoding => FOR_ENCODING.to_owned(),
+        LoggedError::Exception => FOR_EXCEPTION.to_owned(),
+        LoggedError::TlsHandshake => FOR_TLS_HANDSHAKE.to_owned(),
+        LoggedError::ClientCertificate => FOR_CLIENT_CERTIFICATE.to_owned(),
+        LoggedError::Clock => FOR_CLOCK.to_owned(),
+        LoggedError::ReadTimeout => FOR_READ_TIMEOUT.to_owned(),
+        LoggedError::ApiRefusal => FOR_API_REFUSAL.to_owned(),
+        LoggedError::RedirectLoop => FOR_REDIRECT_LOOP.to_owned(),
+        LoggedError::MailRefused => FOR_MAIL_REFUSED.to_owned(),
+        LoggedError::QueryMismatch => FOR_QUERY_MISMATCH.to_owned(),
+        LoggedError::MissingPartition => FOR_MISSING_PARTITION.to_owned(),
+        LoggedError::DatabaseNotReady => FOR_DATABASE_NOT_READY.to_owned(),
+        LoggedError::DatabaseLimit => FOR_DATABASE_LIMIT.to_owned(),
+        LoggedError::SaveFailed => FOR_SAVE_FAILED.to_owned(),
+        LoggedError::MissingPeer => FOR_MISSING_PEER.to_owned(),
     }
+}
+
+fn for_threads(spec: &ServiceSpec, restart: &str) -> String {
+    more_processes(spec).unwrap_or_else(|| format!("if it leaks processes or threads, {restart} ends them"))
+}
+
+fn for_full_heap(restart: &str) -> String {
+    format!(
+        "if it leaks memory, {restart} frees that; otherwise raise the runtime's limit, such as -Xmx, \
+         --max-old-space-size or memory_limit"
+    )
+}
+
+fn for_no_space(name: &str) -> String {
+    format!(
+        "find the full mount with `shoal service exec {name} df -h`, or with df on its node, and free or enlarge it; \
+         df -i shows a lack of inodes"
+    )
+}
+
+fn for_local_address(restart: &str) -> String {
+    format!(
+        "if it opens many connections, free their ports with {restart}, and make it close or reuse them; if it cannot \
+         listen, give it the address 0.0.0.0"
+    )
+}
+
+fn for_missing_variable(spec: &ServiceSpec) -> String {
+    format!(
+        "set the variable that the log names with `shoal service update --env-add NAME=VALUE {}`{}",
+        spec.name,
+        in_compose_file(spec, "environment.NAME", "VALUE")
+    )
+}
+
+fn for_connection_limit(restart: &str) -> String {
+    format!(
+        "restart the client that holds the connections, as with {restart} if it is this one; in PostgreSQL, the column \
+         client_addr of pg_stat_activity shows it; then give the clients smaller pools, or raise the database's limit"
+    )
+}
+
+fn for_exhausted_pool(restart: &str) -> String {
+    format!("free the pool with {restart}; then look for a leak or slow queries, or enlarge the pool")
+}
+
+fn for_closed_connection(restart: &str) -> String {
+    format!(
+        "make it connect again with {restart}; the server's log may say why it closed the connection, as after an idle \
+         timeout; the failure returns until you remove that cause, or the program reconnects by itself"
+    )
+}
+
+fn for_aborted_transaction(restart: &str) -> String {
+    format!(
+        "give it new connections with {restart}; then look further back in the log for the statement that failed \
+         first, and make the program roll back after an error"
+    )
+}
+
+fn for_lost_setup(restart: &str) -> String {
+    format!(
+        "make the program set that up again with {restart}; if it does not, or a pooler shares its connections, have \
+         it do so whenever it gets this error"
+    )
+}
+
+fn for_incompatible_data(name: &str) -> String {
+    format!(
+        "return to the image that wrote the data, and then upgrade as the database's manual says; if the image has not \
+         changed, the files came from elsewhere, so use the version that wrote them, or choose an earlier backup from \
+         `shoal backup ls {name}`, and run shoal backup restore {name} --at TIME, which sets them aside"
+    )
 }
 
 /// `shoal service run` uses the volumes of the first replica, which need not be the one that fails.

@@ -62,6 +62,8 @@ fn independent_check(error: LoggedError) -> &'static str {
         LoggedError::ConnectionRefused
             | LoggedError::Unreachable
             | LoggedError::NameLookup
+            | LoggedError::ReadTimeout
+            | LoggedError::DatabaseNotReady
             | LoggedError::ApiFailure
             | LoggedError::ApiQuota
     );

@@ -198,7 +198,11 @@ impl Evidence {
         }
         // If the errors cleared and then returned, date the restore from their return.
         let onset = onset.map(|onset| onset.max(first_reported(check, fault)));
-        let logged = logged_cause(check, service, &servers, onset);
+        let mut logged = logged_cause(check, service, &servers, onset);
+        // The wait names the server that does not answer.
+        if matches!(activity, Activity::Waiting(..)) {
+            logged.take_if(|logged| logged.error == LoggedError::ReadTimeout);
+        }
         let error = logged.as_ref().map(|logged| logged.error);
         let faulty_server = logged.as_ref().and_then(|logged| logged.faulty_server);
         match activity {
@@ -261,7 +265,8 @@ fn lesser_suspect(
     }
     let mut change = change_or_restart(check, service, dependencies, onset);
     // A known fault of the server has probably made the job fail too.
-    if change.is_none() && evidence.leads.is_empty() {
+    let is_unexplained = evidence.leads.is_empty() || evidence.error == Some(LoggedError::Exception);
+    if change.is_none() && is_unexplained {
         change = failed_job(tables, service, dependencies, onset);
     }
     if change.is_none() && matches!(fault, Some(ProbeFault::Status(_))) {

@@ -44,7 +44,7 @@ pub(super) fn logged_cause(
     let of_site = logged_by(check, site);
     // A database passes its errors on to its clients, so one that both log comes from the server.
     let comes_from_server = |error: LoggedError| {
-        let explains_site = of_site.is_none_or(|own| own.error == error || may_be_an_effect(own.error));
+        let explains_site = of_site.is_none_or(|own| own.error == error || own.error.may_be_an_effect());
         explains_site || error.is_root_cause()
     };
     let of_server = servers
@@ -63,6 +63,7 @@ pub(super) fn logged_cause(
         LoggedError::Unreachable
             | LoggedError::ConnectionRefused
             | LoggedError::NameLookup
+            | LoggedError::Clock
             | LoggedError::FilePermission
             | LoggedError::NotPermitted
             | LoggedError::ReadOnlyFiles
@@ -151,14 +152,9 @@ pub(super) fn rules_out_restart(error: LoggedError) -> bool {
             | LoggedError::RefusedValue
             | LoggedError::TransactionIds
             | LoggedError::CacheFull
-    )
-}
-
-/// Returns whether a site may log this only because it has failed, as for a missing error page.
-fn may_be_an_effect(error: LoggedError) -> bool {
-    matches!(
-        error,
-        LoggedError::ApiFailure | LoggedError::MissingFile | LoggedError::AbortedTransaction
+            | LoggedError::MissingPartition
+            | LoggedError::RedirectLoop
+            | LoggedError::ApiRefusal
     )
 }
 
