@@ -103,6 +103,9 @@ pub(crate) const RECOVERY_SAMPLES: usize = 2;
 /// Lesser failures are over once this many would have occurred at their rate. Chance gives such a gap less than once in
 /// a hundred times.
 pub(crate) const MISSING_FAILURES_MIN: f64 = 5.0;
+/// Failures that have returned this often come in bursts, and then count for the whole window. A release and its rollback
+/// may each cause one.
+pub(crate) const EARLY_RECOVERIES_MAX: usize = 2;
 
 /// A disk's trend has a point every five minutes. It covers six hours, and means nothing before half an hour.
 pub(crate) const SAMPLES_PER_TREND_POINT: u64 = 20;

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 
 use crate::limits::{
-    MISSING_FAILURES_MIN, OUTAGE_PERCENT, OUTAGE_RECENT_SAMPLES, OUTAGE_SAMPLES, PERCENT_DRIFT, RECOVERY_SAMPLES,
-    REPORT_ENTRIES_MAX, Threshold,
+    EARLY_RECOVERIES_MAX, MISSING_FAILURES_MIN, OUTAGE_PERCENT, OUTAGE_RECENT_SAMPLES, OUTAGE_SAMPLES, PERCENT_DRIFT,
+    RECOVERY_SAMPLES, REPORT_ENTRIES_MAX, Threshold,
 };
 
 #[derive(Debug, Clone, Copy)]
@@ -78,6 +78,8 @@ pub(super) struct RatioMonitor<Subject> {
     samples_seen: usize,
     /// The latest samples of each subject, newest first.
     windows: BTreeMap<Subject, VecDeque<Ratio>>,
+    /// How often each subject has recovered early since it last had a whole window without failures.
+    early_recoveries: BTreeMap<Subject, usize>,
     /// The percentages of the subjects that are above the threshold.
     reported: BTreeMap<Subject, u8>,
     /// The subjects that the previous daemon reported, until they recover or the first window has filled.
@@ -91,6 +93,7 @@ impl<Subject: Ord + Clone> RatioMonitor<Subject> {
             threshold,
             samples_seen: 0,
             windows: BTreeMap::new(),
+            early_recoveries: BTreeMap::new(),
             inherited: reported.iter().map(|(subject, _)| subject.clone()).collect(),
             reported: reported.into_iter().collect(),
         }
@@ -100,6 +103,7 @@ impl<Subject: Ord + Clone> RatioMonitor<Subject> {
     pub(super) fn observe(&mut self, samples: Vec<(Subject, Ratio)>) -> Vec<(Subject, u8)> {
         self.samples_seen += 1;
         let mut earlier_windows = take(&mut self.windows);
+        let mut earlier_recoveries = take(&mut self.early_recoveries);
         let previously_reported = take(&mut self.reported);
         if self.is_warming_up() {
             // This keeps subjects without a sample too, such as a route that a new proxy has not yet served.
@@ -112,8 +116,11 @@ impl<Subject: Ord + Clone> RatioMonitor<Subject> {
             window.truncate(self.threshold.samples - 1);
             window.push_front(sample);
             let mut previous = previously_reported.get(&subject).copied();
+            let mut recoveries = earlier_recoveries.remove(&subject).unwrap_or(0);
             // Failures that are over would otherwise be reported until their samples leave the window.
-            if let Some(clean) = recovered_samples(&window, self.threshold.part_min) {
+            if recoveries < EARLY_RECOVERIES_MAX
+                && let Some(clean) = recovered_samples(&window, self.threshold.part_min)
+            {
                 let was_inherited = self.inherited.remove(&subject);
                 let is_over =
                     follows_outage(&window, clean, self.threshold.part_min) || have_failures_stopped(&window, clean);
@@ -121,9 +128,14 @@ impl<Subject: Ord + Clone> RatioMonitor<Subject> {
                     window.truncate(clean);
                     self.reported.remove(&subject);
                     previous = None;
+                    recoveries += 1;
                 }
             }
             let total = Ratio::sum(window.iter());
+            let is_clean = total.part == 0 && window.len() == self.threshold.samples;
+            if recoveries > 0 && !is_clean && total.whole > 0 {
+                self.early_recoveries.insert(subject.clone(), recoveries);
+            }
             if let Some(percent) = self.percent_to_report(total, previous) {
                 self.reported.insert(subject.clone(), percent);
             }

@@ -309,6 +309,18 @@ fn errors_of_some_requests_are_cleared_once_their_pause_is_no_chance() {
 }
 
 #[test]
+fn errors_that_come_in_bursts_are_reported_without_a_gap_until_they_end() {
+    let mut host = TestHost::new();
+    let mut after_burst = |quiet_samples| {
+        host.run(1, |host| host.serve(8, 8));
+        let report = host.run(quiet_samples, |host| host.serve(8, 0));
+        report.failing_routes.len()
+    };
+    assert_eq!([14, 7, 7, 7, 7].map(&mut after_burst), [0, 0, 0, 1, 1]);
+    assert_eq!([14, 7].map(&mut after_burst), [0, 0]);
+}
+
+#[test]
 fn a_disk_is_reported_if_it_will_be_full_within_a_day_or_is_nearly_full() {
     let mut host = TestHost::new();
     host.reading.disks[0].available_bytes = 20 * GIB;
