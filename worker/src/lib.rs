@@ -16,6 +16,7 @@ pub mod csi;
 mod data_jobs;
 mod error;
 mod executor;
+mod file_locks;
 mod helper_container;
 mod history;
 mod image_collection;

@@ -1,5 +1,5 @@
 //! Checks the mounts of a task whose site fails: whether each has room, answers, and still is what the host has at its
-//! path.
+//! path, and whether another process keeps a file in it locked.
 //!
 //! A network share can block a system call for ever, so each check has its own thread, which nothing waits for.
 
@@ -16,6 +16,7 @@ use shoal_engine::{ContainerRecord, MountPoint};
 use shoal_proto::model::{MountFault, MountFaultKind};
 use tokio::sync::Semaphore;
 
+use crate::file_locks::awaited_file;
 use crate::limits::{MOUNT_CHECK_PERIOD, MOUNT_CHECKS_MAX, MOUNT_FULL_BYTES};
 
 /// The daemon may mount something else in place of these paths of the host, or their contents differ between
@@ -57,14 +58,15 @@ impl MountWatch {
             }
         }
         if !record.mounts.is_empty() {
-            self.check = Check::start(Arc::clone(record), PathBuf::from(format!("/proc/{pid}/root")));
+            self.check = Check::start(Arc::clone(record), pid);
         }
     }
 }
 
 impl Check {
     /// Returns `None` if too many checks hang, or no thread can be started. The result only adds to a diagnosis.
-    fn start(record: Arc<ContainerRecord>, root: PathBuf) -> Option<Self> {
+    fn start(record: Arc<ContainerRecord>, pid: i32) -> Option<Self> {
+        let root = PathBuf::from(format!("/proc/{pid}/root"));
         let permit = CHECKS.try_acquire().ok()?;
         let result = Arc::new(Mutex::new(None));
         let shared = Arc::clone(&result);
@@ -82,6 +84,7 @@ impl Check {
                 }
             }
             publish(None);
+            publish(locked_mount(&record.mounts, pid));
         };
         let thread = thread::Builder::new().name("mount-check".to_owned()).spawn(run).ok()?;
         Some(Self {
@@ -90,6 +93,17 @@ impl Check {
             result,
         })
     }
+}
+
+/// Blocks.
+fn locked_mount(mounts: &[MountPoint], pid: i32) -> Option<MountFault> {
+    let file = awaited_file(pid)?;
+    let containing = mounts.iter().filter(|mount| file.starts_with(&mount.target));
+    let innermost = containing.max_by_key(|mount| mount.target.len())?;
+    Some(MountFault {
+        target: innermost.target.clone(),
+        kind: MountFaultKind::Locked,
+    })
 }
 
 /// `root` is the container's root directory. Blocks.

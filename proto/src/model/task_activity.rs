@@ -60,6 +60,8 @@ pub enum MountFaultKind {
     DeletedSocket,
     /// The mount should be writable, but has the attribute that `chattr +i` sets.
     Immutable,
+    /// The task waits for the lock of a file in it, which a process outside the container holds.
+    Locked,
     #[serde(other)]
     Unknown,
 }

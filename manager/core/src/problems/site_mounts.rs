@@ -114,6 +114,7 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<Mount
                 host_path(kind)
             ),
         ),
+        MountFaultKind::Locked => ("has a file for whose lock the task waits", for_lock(&node)),
         MountFaultKind::Unknown => return None,
     };
     let cause = format!(
@@ -127,6 +128,14 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<Mount
         cause,
         fix,
     })
+}
+
+fn for_lock(node: &str) -> String {
+    format!(
+        "A process outside the task holds that lock, so a restart does not help. On {node}, `lslocks -o \
+         COMMAND,PID,BLOCKER,PATH` shows the file, and that process as the BLOCKER. End it, or let it finish. If it has \
+         exited, a child has inherited the lock, which fuser finds by the file's path."
+    )
 }
 
 /// Returns the mount's path on the host as a word of a command, or else a placeholder.
