@@ -106,6 +106,10 @@ pub enum LoggedError {
     /// Redis refuses commands because it lacks a replica, its primary or a part of its cluster.
     MissingPeer,
     DamagedData,
+    /// Only an index is damaged, which the database can rebuild.
+    DamagedIndex,
+    /// PostgreSQL does not start, because it cannot load one of its `shared_preload_libraries`.
+    PreloadedLibrary,
     IncompatibleData,
     DataInUse,
     EmptyLockFile,
@@ -133,6 +137,7 @@ impl LoggedError {
                     | Self::WrongKeyType
                     | Self::BusyScript
                     | Self::DatabaseNotReady
+                    | Self::DamagedIndex
                     | Self::SaveFailed
                     | Self::MissingPeer
             )

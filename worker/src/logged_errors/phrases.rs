@@ -55,9 +55,20 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "database disk image is malformed",
             "database page corruption",
             "bad file format reading the append only file",
-            "contains unexpected zero page",
             "missing chunk number *for toast value",
         ],
+    ),
+    (
+        LoggedError::DamagedIndex,
+        &[
+            "index \"*\" contains unexpected zero page",
+            "index \"*\" contains corrupted page",
+            "index \"*\" is not a btree",
+        ],
+    ),
+    (
+        LoggedError::PreloadedLibrary,
+        &["fatal:  could not access file \"", "fatal:  could not load library \""],
     ),
     (
         LoggedError::IncompatibleData,
@@ -259,6 +270,9 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         &[
             "configuration file *contains errors",
             "fatal config file error",
+            "fatal:  could not load pg_hba.conf",
+            "fatal:  unrecognized configuration parameter",
+            "fatal:  invalid value for parameter",
             "[emerg] * directive ",
             "[emerg] *unexpected end of file",
         ],
@@ -551,6 +565,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         LoggedError::ReadTimeout,
         &[
             "read timed out",
+            "timeouterror: timed out",
             ".readtimeout",
             "net::readtimeout",
             "the read operation timed out",
@@ -802,6 +817,14 @@ mod tests {
             (
                 "MISCONF Errors writing to the AOF file: No space left on device",
                 Some(LoggedError::NoSpace),
+            ),
+            (
+                r#"FATAL:  could not access file "pg_stat_statement": No such file or directory"#,
+                Some(LoggedError::PreloadedLibrary),
+            ),
+            (
+                r#"IndexCorrupted: index "orders_pkey" contains unexpected zero page at block 1"#,
+                Some(LoggedError::DamagedIndex),
             ),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
             ("TypeError: fetch failed", None),

@@ -41,7 +41,8 @@ const FOR_TRANSACTION_IDS: &str =
     "end the oldest transactions, drop unused replication slots, and run VACUUM in the database that the log names";
 const FOR_CONNECTION_REFUSED: &str = "check the host and the port that it connects to, that the name resolves to the right address, and that the \
     server runs; a server in another container must listen on 0.0.0.0; if it answers other machines, check the \
-    firewall, the addresses and the routes of the task's node";
+    firewall, the addresses and the routes of the task's node; if it answers even that node, look there with nft list \
+    ruleset for a rule that redirects or rejects the containers' forwarded packets";
 const FOR_CONNECTION_RESET: &str = "repair the server that the failing page calls, or ask its provider; a firewall or a \
     load balancer in front of it can also reset connections";
 const FOR_CERTIFICATE_NAME: &str = "check the host name that the program calls, and its DNS record; if both are right, \
@@ -87,7 +88,12 @@ const FOR_CLIENT_CERTIFICATE: &str = "get a client certificate that the server a
 const FOR_CLOCK: &str = "correct the clock of the task's node or of that server, as with timedatectl set-ntp true; if \
     both are right, the certificate was installed before its first day, so return to the previous one";
 const FOR_READ_TIMEOUT: &str = "repair the server that the failing page calls, or look at its provider's status page; if it \
-    is only slow, raise the program's timeout";
+    is only slow, raise the program's timeout; if only large answers fail, the network drops large packets, so test the \
+    path's MTU on the task's node, with tracepath and that server's address";
+const FOR_PRELOADED_LIBRARY: &str = "use an image that has that library, or correct shared_preload_libraries, which is in \
+    the service's command, in postgresql.conf, or after ALTER SYSTEM in postgresql.auto.conf";
+const FOR_DAMAGED_INDEX: &str = "rebuild the index that the log names with REINDEX INDEX in psql, which loses no data; then \
+    check the database's disk";
 const FOR_API_REFUSAL: &str = "look up the status in the log, and that provider's notices: 404 or 410 means a wrong URL or \
     a retired API, 402 an unpaid account, and 400 or 422 a request that it no longer accepts; then correct the account, \
     the URL or the request";
@@ -181,6 +187,8 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::ReadOnlyDatabase => "a write to a read-only database",
         LoggedError::CacheFull => "that Redis has reached its maxmemory",
         LoggedError::DamagedData => "that files of the database are damaged or missing",
+        LoggedError::DamagedIndex => "that an index of the database is damaged",
+        LoggedError::PreloadedLibrary => "that PostgreSQL cannot load a library that its settings name",
         LoggedError::IncompatibleData => "that the data is from another version of the database",
         LoggedError::DataInUse => "that another database server uses the same data",
         LoggedError::EmptyLockFile => "that a crash has left PostgreSQL's lock file empty",
@@ -201,7 +209,9 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::ReadOnlyFiles => for_read_only_files(spec).to_owned(),
         LoggedError::LocalAddress => for_local_address(&restart),
         LoggedError::MissingVariable => for_missing_variable(spec),
-        LoggedError::Configuration => for_configuration(spec),
+        LoggedError::Configuration => for_configuration(spec, "correct the setting that the log names"),
+        LoggedError::PreloadedLibrary => for_configuration(spec, FOR_PRELOADED_LIBRARY),
+        LoggedError::DamagedIndex => FOR_DAMAGED_INDEX.to_owned(),
         LoggedError::MissingFile => for_missing_file(spec),
         LoggedError::MissingSecret => for_missing_secret(spec),
         LoggedError::Unreachable => for_unreachable_server(spec, &restart),
@@ -449,8 +459,7 @@ fn may_hold_ca(name: &str) -> bool {
     words.any(|word| ["ca", "cacert", "crt", "pem"].contains(&word))
 }
 
-fn for_configuration(spec: &ServiceSpec) -> String {
-    let remedy = "correct the setting that the log names";
+fn for_configuration(spec: &ServiceSpec, remedy: &str) -> String {
     if local_mounts(&spec.task).next().is_none() {
         return remedy.to_owned();
     }

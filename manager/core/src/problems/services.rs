@@ -448,7 +448,12 @@ impl AvailabilityRules<'_> {
             .any(|task| task.status.state != TaskState::Rejected);
         // Another service's release does not change this one's configuration.
         let logged_error = self.slots.last_failed().and_then(last_logged_error);
-        if !has_run || logged_error == Some(LoggedError::Configuration) {
+        if !has_run
+            || matches!(
+                logged_error,
+                Some(LoggedError::Configuration | LoggedError::PreloadedLibrary)
+            )
+        {
             return None;
         }
         let release = reverts::incomplete_revert(tables, service, since)

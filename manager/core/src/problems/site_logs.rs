@@ -145,6 +145,7 @@ pub(super) fn rules_out_restart(error: LoggedError) -> bool {
     matches!(
         error,
         LoggedError::DamagedData
+            | LoggedError::DamagedIndex
             | LoggedError::NoSpace
             | LoggedError::SharedMemory
             | LoggedError::SequenceExhausted

@@ -465,3 +465,24 @@ fn an_immutable_mount_is_blamed_only_if_the_task_complains() {
         assert_eq!(problem.cause.contains("reports"), !is_blamed, "{problem:?}");
     }
 }
+
+#[test]
+fn a_locked_file_leads_to_its_holder_and_to_no_restart() {
+    let fault = MountFault {
+        target: "/data".to_owned(),
+        kind: MountFaultKind::Locked,
+    };
+    let problem = fail_after(|_| {}, &[("shop_web", LoggedError::Unknown)], Some(&fault));
+    let first_command = problem.fix.split('`').nth(1).unwrap();
+    assert!(first_command.starts_with("lslocks "), "{problem:?}");
+    assert!(!problem.fix.contains("--force"), "{problem:?}");
+}
+
+#[test]
+fn no_restore_is_advised_if_the_data_is_intact() {
+    for error in [LoggedError::DamagedIndex, LoggedError::PreloadedLibrary] {
+        let problem = fail_with(&[("shop_db", error)]);
+        assert!(problem.cause.contains("task shop_db.1 reports"), "{problem:?}");
+        assert!(!problem.fix.contains("restore"), "{problem:?}");
+    }
+}

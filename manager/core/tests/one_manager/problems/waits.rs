@@ -6,7 +6,7 @@ use std::sync::Arc;
 use shoal_manager_core::Input;
 use shoal_proto::model::{
     ControlRequest, HealthReport, IpamConfig, LoggedError, MainClient, Mount, MountKind, NetworkSpec, PeerWait,
-    ProbeFault, ProbeFinding, Problem, ServiceSpec, Task, TaskActivity, TaskLoad, short_container_id,
+    ProbeFault, ProbeFinding, Problem, ServiceSpec, Task, TaskActivity, TaskLoad, TaskState, short_container_id,
 };
 
 use super::advice::probed;
@@ -46,7 +46,8 @@ fn chain_with(edit: fn(&mut ServiceSpec)) -> Swarm {
 
 pub(super) fn task(swarm: &Swarm, service: &str) -> Arc<Task> {
     let mut tasks = swarm.host.plane.tables().tasks();
-    Arc::clone(tasks.find(|task| task.service_name == service).unwrap())
+    let is_current = |task: &&Arc<Task>| task.service_name == service && task.desired <= TaskState::Running;
+    Arc::clone(tasks.find(is_current).unwrap())
 }
 
 pub(super) fn address(swarm: &Swarm, service: &str, port: u16) -> SocketAddr {
