@@ -169,8 +169,7 @@ fn describe_wait(
         ),
         Peer::Outside if is_connected => (
             format!("{symptom} {address}, which is no service of the swarm"),
-            "That server has accepted the connection, but is slow or hangs. Repair it, or tell its operator."
-                .to_owned(),
+            for_silent_address(&host, address.ip()),
         ),
         Peer::Outside if let Some(name) = pinned_name(link.service, address.ip()) => (
             format!("{symptom} {address}, the address that its extra_hosts give to {name}"),
@@ -237,6 +236,14 @@ fn for_unreachable_server(server: &Service) -> String {
         "`shoal doctor` checks the network between the nodes. If {name} hangs, and so has stopped accepting \
          connections, restart it with {}.",
         server_restart(&server.spec)
+    )
+}
+
+fn for_silent_address(host: &str, address: IpAddr) -> String {
+    format!(
+        "That server has accepted the connection, so either it is slow or hangs, or the network drops large packets. If \
+         it does not answer other machines either, repair it, or tell its operator. Otherwise find the path's MTU on \
+         {host} with `tracepath {address}`, and correct the router, the tunnel or the firewall that drops them."
     )
 }
 
