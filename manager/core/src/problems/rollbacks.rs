@@ -552,6 +552,10 @@ fn first_unproven_revision<'a>(
     let Some(mut likeliest) = likeliest.and_then(|index| culprits.into_iter().nth(index)) else {
         return Some(oldest);
     };
+    // The failing release may itself have returned to the spec before the older suspect.
+    if !differs(&oldest.earlier, &service.spec) {
+        return Some(likeliest);
+    }
     likeliest.fallback = Some(format!(
         "If the failure stays, suspect {}, which came shortly before. {}",
         oldest.name, oldest.fix
