@@ -16,8 +16,8 @@ use shoal_proto::model::{
 
 use super::check::{Check, Key, Maintenance, MaintenancePhase, Observations, Subject};
 use super::domains::Domains;
-use super::tracker::{self, Tracker};
-use super::{data, events, nodes, releases, routes, services, swarm, views, waits, workloads};
+use super::tracker::Tracker;
+use super::{data, events, nodes, records, releases, routes, services, swarm, views, waits, workloads};
 use crate::access;
 use crate::limits::{
     PLANNED_ABSENCE, PROBLEM_PERIOD, PROBLEM_SLOW_PERIOD, PROBLEM_WORK, PROBLEM_WORK_PER_TICK, SURVIVAL_DELAY,
@@ -338,7 +338,7 @@ impl Controller {
         });
         let mut steps = Vec::with_capacity(events.len());
         for event in events {
-            let mut record = tracker::record(tables, random.id(), event.problem, end, now);
+            let mut record = records::record(tables, random.id(), event.problem, end, now);
             // Channels hear of a failed release as a problem, so mark its event as already announced.
             if event.has_failed {
                 record
@@ -404,7 +404,7 @@ impl Controller {
             self.observed
                 .maintenance
                 .retain(|_, known| now < known.phase.expires_at());
-            deletions = tracker::trim(tables, now);
+            deletions = records::trim(tables, now);
         }
         self.batch = std::mem::take(&mut self.dirty);
         deletions
