@@ -214,6 +214,16 @@ pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> StepError {
     move |error| StepError(format!("{}: {error}", path.display()))
 }
 
+/// Returns whether a directory contains a file or a directory. Sockets and pipes hold no data.
+pub(super) fn has_files(directory: &Path) -> bool {
+    let Ok(entries) = fs::read_dir(directory) else {
+        return false;
+    };
+    entries
+        .flatten()
+        .any(|entry| entry.file_type().is_ok_and(|kind| kind.is_file() || kind.is_dir()))
+}
+
 #[cfg(test)]
 mod formats {
     #[test]

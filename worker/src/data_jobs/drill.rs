@@ -7,7 +7,6 @@ mod mounts;
 mod room;
 mod verdict;
 
-use std::fs;
 use std::path::Path;
 
 use shoal_engine::{ContainerSpec, Engine};
@@ -18,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use super::backups;
-use super::copies::{Copies, LockedDirectory};
+use super::copies::{Copies, LockedDirectory, has_files};
 use super::job::{Job, display_name};
 use super::publish;
 use crate::connection::StepError;
@@ -185,16 +184,6 @@ fn check_content(
         }
     }
     Ok(())
-}
-
-/// Returns whether a directory contains a file or a directory. Sockets and pipes hold no data.
-fn has_files(directory: &Path) -> bool {
-    let Ok(entries) = fs::read_dir(directory) else {
-        return false;
-    };
-    entries
-        .flatten()
-        .any(|entry| entry.file_type().is_ok_and(|kind| kind.is_file() || kind.is_dir()))
 }
 
 /// Runs the container until it has passed or failed, and removes it. Returns a warning, which may be empty.

@@ -14,7 +14,7 @@ use shoal_fs::{mount_table, remove_tree, rename_aside, sync_parent};
 use shoal_proto::model::{DataJobSuccess, Tree};
 use shoal_transfer::{Replica, copy_tree};
 
-use super::copies::{LockedDirectory, Manifest, at};
+use super::copies::{LockedDirectory, Manifest, at, has_files};
 use super::job::{Job, display_name};
 use super::snapshot::{is_inside, overlaps, resolve};
 use crate::connection::StepError;
@@ -138,6 +138,7 @@ fn create_directories(path: &Path) -> io::Result<()> {
 pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result<DataJobSuccess, StepError> {
     let replica = Replica::open(copy.path.clone())?;
     let manifest = Manifest::of(&replica)?;
+    let mut success = DataJobSuccess::default();
     for tree in job.trees() {
         // A tree that was staged on another file system is published from there.
         let staged_link = copy.staged().join(tree.name());
@@ -155,6 +156,13 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
             }
         };
         check_unused(job, holds_mounts)?;
+        // A program that saves only now and then, such as Redis, may have had all of its data in memory.
+        if !has_files(&data) && root_of(job, tree).is_some_and(|root| has_files(&root)) {
+            success.warn(&format!(
+                "{} is now empty, because the copy had no files for it; its earlier files are set aside",
+                display_name(tree)
+            ));
+        }
         match tree {
             Tree::Volume(name) => {
                 let mut volume = manifest.volume(name).cloned().unwrap_or_default();
@@ -171,7 +179,6 @@ pub(super) fn publish(job: &Job, copy: &LockedDirectory, suffix: &str) -> Result
         }
     }
     mark_directories(job);
-    let mut success = DataJobSuccess::default();
     for tree in job.trees() {
         if let Some(warning) = parent_warning(job, tree, suffix) {
             success.warn(&warning);

@@ -383,6 +383,19 @@ fn a_stopped_service_starts_on_its_restored_bind_volume() {
 }
 
 #[test]
+fn a_restore_warns_if_it_empties_a_volume() {
+    let swarm = Swarm::new(Client::Docker, 1, 1);
+    start(&swarm, "");
+    let manager = &swarm.hosts[0];
+    manager.shoal_line("backup create app").ok();
+    swarm.exec_in_task("app", 1, "echo later > /data/rows").ok();
+
+    let restore = manager.shoal_line("backup restore app");
+    restore.ok();
+    assert_has(&restore.err, "is now empty, because the copy had no files for it");
+}
+
+#[test]
 fn failures_are_explained_and_damage_nothing() {
     let swarm = Swarm::with_small_disk(1, 1, 1, 160);
     let image = start(&swarm, "");
