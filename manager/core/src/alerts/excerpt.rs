@@ -50,6 +50,8 @@ pub struct Excerpt {
     /// The log that the shell has yet to read into it.
     pub source: Option<LogSource>,
     lines: Vec<String>,
+    /// The last line was a frame of a Python library, which its source line follows.
+    follows_library_frame: bool,
 }
 
 /// The end of a task's log.
@@ -91,7 +93,10 @@ impl Excerpt {
         let line = shorten(text.trim().to_owned(), EXCERPT_LINE_BYTES);
         // Python underlines the failing part of a line with carets.
         let is_filler = !line.contains(char::is_alphanumeric) || TRACEBACK_JOINTS.contains(&line.as_str());
-        if is_filler || is_library_frame(&line) || is_successful_request(&text) {
+        let is_library_source = self.follows_library_frame && text.starts_with("    ");
+        self.follows_library_frame = line.starts_with("File \"") && line.contains("/lib/python");
+        let is_in_library = self.follows_library_frame || is_library_source || is_node_library_frame(&line);
+        if is_filler || is_in_library || is_successful_request(&text) {
             return;
         }
         self.lines.retain(|earlier| *earlier != line);
@@ -136,7 +141,7 @@ fn is_successful_request(line: &str) -> bool {
 }
 
 /// Returns whether a line of a Node.js stack trace lies outside the program's own code.
-fn is_library_frame(line: &str) -> bool {
+fn is_node_library_frame(line: &str) -> bool {
     line.starts_with("at ") && (line.contains("node:") || line.contains("/node_modules/"))
 }
 
@@ -192,7 +197,7 @@ fn of_task(task: &Task, record: &ProblemRecord) -> Excerpt {
             since: (!has_stopped).then_some(earliest),
             until: has_stopped.then_some(until),
         }),
-        lines: Vec::new(),
+        ..Excerpt::default()
     }
 }
 
@@ -259,7 +264,7 @@ fn of_release(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt> {
             since: None,
             until: Some(record.meta.created_at),
         }),
-        lines: Vec::new(),
+        ..Excerpt::default()
     })
 }
 

@@ -147,6 +147,22 @@ fn only_the_frames_of_a_node_js_program_itself_are_quoted() {
 }
 
 #[test]
+fn only_the_frames_of_a_python_program_itself_are_quoted() {
+    let own = ["File \"/app/app.py\", line 9, in pay", "urlopen(PAYMENTS).read()"];
+    let mut excerpt = Excerpt::default();
+    for line in [
+        &format!("  {}", own[0]),
+        &format!("    {}", own[1]),
+        "  File \"/usr/lib/python3.11/socket.py\", line 706, in readinto",
+        "    return self._sock.recv_into(b)",
+        "TimeoutError: timed out",
+    ] {
+        excerpt.push(line);
+    }
+    assert_eq!(excerpt.lines(), [own[0], own[1], "TimeoutError: timed out"]);
+}
+
+#[test]
 fn an_access_log_does_not_hide_the_errors() {
     let mut excerpt = Excerpt::default();
     for line in [
