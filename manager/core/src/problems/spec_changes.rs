@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use shoal_proto::model::{SecretOrConfigRef, ServiceSpec};
 use shoal_syntax::human::byte_size;
-use shoal_syntax::label::{ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE, SCHEDULE};
+use shoal_syntax::label::{DEVICES, ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE, SCHEDULE, SHM_SIZE};
 
 use crate::limits::CHANGES_NAMED_MAX;
 use crate::named_hosts::{has_only_internal_networks, networks};
@@ -122,6 +122,8 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
         ("placement", has_other_placement(before, after)),
         ("ports", before.endpoint != after.endpoint),
         ("user", old.user != new.user || old.groups != new.groups),
+        ("shm_size", old.labels.get(SHM_SIZE) != new.labels.get(SHM_SIZE)),
+        ("devices", old.labels.get(DEVICES) != new.labels.get(DEVICES)),
         ("working directory", old.dir != new.dir),
         ("read-only file system", old.read_only != new.read_only),
         (
