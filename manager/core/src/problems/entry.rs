@@ -248,11 +248,10 @@ impl Entry {
         end.into_iter().chain([start]).collect()
     }
 
-    /// Returns whether the site has had a release since its errors cleared, so that errors which follow are news. The
-    /// release may instead be an attempt to repair a site whose errors come and go.
+    /// Returns whether the site has had a release since its errors cleared, so that errors which follow are news.
     fn has_release_after_recovery(&self, tables: &Tables) -> bool {
         let problem = &self.finding.problem;
-        if family(problem.rule) != Rule::RouteErrors || self.finding.cause.is_some() || self.recurrence.has_returned() {
+        if family(problem.rule) != Rule::RouteErrors || self.finding.cause.is_some() {
             return false;
         }
         self.cleared

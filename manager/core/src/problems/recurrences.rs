@@ -26,15 +26,11 @@ impl Recurrence {
     }
 
     pub(super) fn add_error(&mut self, error: LoggedError) {
-        if self.has_returned() {
+        if self.interruption.is_some() {
             self.later_error = Some(error);
         } else {
             self.announced_errors.insert(error);
         }
-    }
-
-    pub(super) fn has_returned(&self) -> bool {
-        self.interruption.is_some()
     }
 
     /// Returns the end of the recorded incident, if the present errors are another one.

@@ -62,13 +62,14 @@ fn a_release_that_breaks_a_recovering_site_is_announced_and_undone_alone() {
 }
 
 #[test]
-fn an_attempt_to_repair_a_site_that_flaps_does_not_end_its_problem() {
+fn a_release_is_news_even_after_the_errors_have_returned_once() {
     let mut swarm = repaired_site();
     go_down(&mut swarm);
     recover(&mut swarm);
-    release(&mut swarm, "web:attempt");
-    go_down(&mut swarm);
     assert_eq!(swarm.recorded(), [(Rule::RouteErrors, true)]);
+    release(&mut swarm, "web:broken-again");
+    go_down(&mut swarm);
+    swarm.assert_outage("revision 4 of stack shop");
 }
 
 /// Fails the site for 200 s, during which its problem must stay announced.
