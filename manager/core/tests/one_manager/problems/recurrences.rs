@@ -18,18 +18,22 @@ fn release(swarm: &mut Swarm, image: &str) {
     swarm.wait(10);
 }
 
+fn report_rate(swarm: &mut Swarm, error_percent: u8) {
+    let mut report = HealthReport::default();
+    report.failing_routes.push(FailingRoute {
+        service: "shop_web".to_owned(),
+        url: SITE.to_owned(),
+        error_percent,
+        is_down: false,
+        connect_fault: None,
+    });
+    send(swarm, report);
+}
+
 /// Reports an outage as a node sees it: as a share of the recent requests, which grows.
 fn go_down(swarm: &mut Swarm) {
     for error_percent in [14, 31, 43] {
-        let mut report = HealthReport::default();
-        report.failing_routes.push(FailingRoute {
-            service: "shop_web".to_owned(),
-            url: SITE.to_owned(),
-            error_percent,
-            is_down: false,
-            connect_fault: None,
-        });
-        send(swarm, report);
+        report_rate(swarm, error_percent);
         swarm.wait(20);
     }
     swarm.fail_routes(&[SITE]);
@@ -70,6 +74,17 @@ fn a_release_is_news_even_after_the_errors_have_returned_once() {
     release(&mut swarm, "web:broken-again");
     go_down(&mut swarm);
     swarm.assert_outage("revision 4 of stack shop");
+}
+
+#[test]
+fn new_errors_are_not_taken_for_those_of_the_outage_that_has_just_ended() {
+    let mut swarm = repaired_site();
+    release(&mut swarm, "web:partly-broken");
+    report_rate(&mut swarm, 30);
+    swarm.wait(310);
+    let records = swarm.announced();
+    assert_eq!(records.len(), 1, "{records:#?}");
+    assert!(records[0].problem.cause.contains("revision 4"), "{records:#?}");
 }
 
 /// Fails the site for 200 s, during which its problem must stay announced.
