@@ -116,8 +116,12 @@ impl ErrorWatch {
         counts.retain(|_, count| *count >= LOGGED_ERROR_REPEATS);
         // An effect is often more frequent than its cause, as when one statement fails the rest of its transaction.
         let rank = |(error, count): &(LoggedError, usize)| {
-            let is_specific = *error != LoggedError::Exception;
-            (error.is_root_cause(), is_specific, !error.may_be_an_effect(), *count)
+            (
+                error.is_root_cause(),
+                !error.is_vague(),
+                !error.may_be_an_effect(),
+                *count,
+            )
         };
         let (error, _) = counts.into_iter().max_by_key(rank)?;
         Some(error)
@@ -148,8 +152,8 @@ fn last_error(records: &[LogRecord]) -> Option<LoggedError> {
         .filter(|record| !is_in_stack_trace(&record.line))
         .take(LOGGED_ERROR_LAST_LINES)
         .filter_map(|record| recognize(&String::from_utf8_lossy(&record.line)))
-        // The exit itself says as much.
-        .find(|error| *error != LoggedError::Exception)
+        // The advice for any exit says as much.
+        .find(|error| !error.is_vague())
 }
 
 /// Node.js indents the cause of an error like the frames around it.

@@ -78,6 +78,8 @@ pub enum LoggedError {
     Schema,
     /// The tables exist, but a query does not fit their types, constraints or functions.
     QueryMismatch,
+    /// Any other error with which a database answers.
+    QueryError,
     MissingPartition,
     /// The database starts, recovers or shuts down.
     DatabaseNotReady,
@@ -155,6 +157,7 @@ impl LoggedError {
                 | Self::MissingDatabase
                 | Self::Schema
                 | Self::QueryMismatch
+                | Self::QueryError
                 | Self::MissingPartition
                 | Self::DatabaseLimit
                 | Self::LostSetup
@@ -169,21 +172,26 @@ impl LoggedError {
         )
     }
 
+    /// Returns whether this only says where to look, so that any other evidence is better.
+    #[must_use]
+    pub fn is_vague(self) -> bool {
+        matches!(self, Self::Exception | Self::QueryError)
+    }
+
+    /// Returns whether a client may log this when a query of its own, or of its backend, has failed.
+    #[must_use]
+    pub fn may_follow_failed_query(self) -> bool {
+        self.is_vague() || matches!(self, Self::AbortedTransaction | Self::ApiFailure | Self::MissingFile)
+    }
+
     /// Returns whether this error often only follows from another, which then explains more.
     #[must_use]
     pub fn may_be_an_effect(self) -> bool {
-        matches!(
-            self,
-            Self::AbortedTransaction
-                | Self::ApiFailure
-                | Self::ApiRefusal
-                | Self::DatabaseNotReady
-                | Self::Exception
-                | Self::InvalidJson
-                | Self::MissingFile
-                | Self::ReadTimeout
-                | Self::SaveFailed
-        )
+        self.may_follow_failed_query()
+            || matches!(
+                self,
+                Self::ApiRefusal | Self::DatabaseNotReady | Self::InvalidJson | Self::ReadTimeout | Self::SaveFailed
+            )
     }
 
     /// Returns whether this error explains any other that is logged with it.

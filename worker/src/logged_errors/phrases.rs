@@ -56,6 +56,11 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "database page corruption",
             "bad file format reading the append only file",
             "missing chunk number *for toast value",
+            "unable to obtain the aof file",
+            "invalid aof manifest",
+            "wrong signature trying to load db",
+            "wrong rdb checksum",
+            "short read or oom loading db",
         ],
     ),
     (
@@ -271,8 +276,6 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "configuration file *contains errors",
             "fatal config file error",
             "fatal:  could not load pg_hba.conf",
-            "fatal:  unrecognized configuration parameter",
-            "fatal:  invalid value for parameter",
             "[emerg] * directive ",
             "[emerg] *unexpected end of file",
         ],
@@ -288,6 +291,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "integer out of range",
             "is out of range for type",
             "numeric field overflow",
+            "date/time field value out of range",
             "invalid input syntax for type",
             "invalid input value for enum",
             "a foreign key constraint fails",
@@ -318,6 +322,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "signaturedoesnotmatch",
             "smtpauthenticationerror",
             "535 5.7.8",
+            "error*401 unauthorized",
         ],
     ),
     (
@@ -327,6 +332,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "http error 403",
             "403 client error",
             "failed with status code 403",
+            "error*403 forbidden",
         ],
     ),
     (
@@ -356,6 +362,9 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "http error 4",
             " client error: *for url",
             "failed with status code 4",
+            "error*402 payment required",
+            "error*404 not found",
+            "error*410 gone",
         ],
     ),
     (
@@ -375,6 +384,9 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "http error 50",
             " server error: *for url",
             "failed with status code 50",
+            "error*502 bad gateway",
+            "error*503 service unavailable",
+            "error*504 gateway time",
         ],
     ),
     (
@@ -470,13 +482,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "java.net.unknownhostexception",
         ],
     ),
-    (
-        LoggedError::WrongKeyType,
-        &[
-            "wrongtype operation against a key",
-            "value is not an integer or out of range",
-        ],
-    ),
+    (LoggedError::WrongKeyType, &["wrongtype operation against a key"]),
     (LoggedError::BusyScript, &["is busy running a script"]),
     (
         LoggedError::Unreachable,
@@ -487,6 +493,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "ehostunreach",
             "enetunreach",
             "connect etimedout",
+            "urlopen error timed out",
             "connecttimeouterror",
             "net::opentimeout",
             "dial tcp *: i/o timeout",
@@ -593,6 +600,18 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "invalid byte sequence for encoding",
             "has no equivalent in encoding",
             "incorrect string value: ",
+        ],
+    ),
+    (
+        LoggedError::QueryError,
+        &[
+            "psycopg2.errors.",
+            "psycopg.errors.",
+            "sqlstate[",
+            "psqlexception",
+            "activerecord::statementinvalid",
+            "replyerror: ",
+            "redis.exceptions.responseerror",
         ],
     ),
     (
@@ -825,6 +844,15 @@ mod tests {
             (
                 r#"IndexCorrupted: index "orders_pkey" contains unexpected zero page at block 1"#,
                 Some(LoggedError::DamagedIndex),
+            ),
+            (
+                "ReplyError: ERR value is not an integer or out of range",
+                Some(LoggedError::QueryError),
+            ),
+            (r#"FATAL:  invalid value for parameter "TimeZone": "Europe/Kyev""#, None),
+            (
+                "Error: GET http://api.test/rates failed: 401 Unauthorized",
+                Some(LoggedError::ApiKey),
             ),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
             ("TypeError: fetch failed", None),

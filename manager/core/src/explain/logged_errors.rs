@@ -80,7 +80,7 @@ const FOR_INVALID_JSON: &str = "find where the text comes from: a server that it
 const FOR_ENCODING: &str = "make the program, its data and its database's client_encoding use UTF-8, as with \
     LANG=C.UTF-8, and convert the file or the value that the log names";
 const FOR_EXCEPTION: &str = "read which line fails, and on which value; if the code has not changed, its input has, \
-    so correct the new row, file or cached value, or adapt the code to the changed answer of an API";
+    so correct the variable, row, file or cached value, or adapt the code to the changed answer of an API";
 const FOR_TLS_HANDSHAKE: &str = "check that the program calls the server's port for TLS, and that the server still \
     uses TLS there; otherwise update the side that offers only old versions or ciphers";
 const FOR_CLIENT_CERTIFICATE: &str = "get a client certificate that the server accepts, and give it to the program as a \
@@ -103,6 +103,8 @@ const FOR_MAIL_REFUSED: &str = "read the mail server's reason in the log, and co
     the account's limits at that provider";
 const FOR_QUERY_MISMATCH: &str = "undo or complete the last change of the schema, so that the type, function, extension, \
     view or constraint that the log names is as the program expects, or deploy the version that matches the database";
+const FOR_QUERY_ERROR: &str = "read that error; if the code has not changed, undo the last change of the database's \
+    settings, schema or data that it concerns; restore a backup only if it says that files are damaged or missing";
 const FOR_MISSING_PARTITION: &str = "create the partition for the row that the database's log shows, with CREATE TABLE \
     ... PARTITION OF; then repair the job that should create partitions in advance";
 const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads or recovers its data; if it keeps \
@@ -175,6 +177,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::MissingDatabase => "that the database does not exist",
         LoggedError::Schema => "that a table or a column does not exist",
         LoggedError::QueryMismatch => "that a query does not match the database's types, functions or constraints",
+        LoggedError::QueryError => "that the database answers a query with an error",
         LoggedError::MissingPartition => "that a table has no partition for a new row",
         LoggedError::DatabaseNotReady => "that the database is starting, recovering or shutting down",
         LoggedError::DatabaseLimit => "that a query or a value exceeds a limit of the database",
@@ -272,6 +275,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::RedirectLoop => FOR_REDIRECT_LOOP.to_owned(),
         LoggedError::MailRefused => FOR_MAIL_REFUSED.to_owned(),
         LoggedError::QueryMismatch => FOR_QUERY_MISMATCH.to_owned(),
+        LoggedError::QueryError => FOR_QUERY_ERROR.to_owned(),
         LoggedError::MissingPartition => FOR_MISSING_PARTITION.to_owned(),
         LoggedError::DatabaseNotReady => FOR_DATABASE_NOT_READY.to_owned(),
         LoggedError::DatabaseLimit => FOR_DATABASE_LIMIT.to_owned(),

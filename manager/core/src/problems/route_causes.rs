@@ -199,10 +199,12 @@ impl Evidence {
         // If the errors cleared and then returned, date the restore from their return.
         let onset = onset.map(|onset| onset.max(first_reported(check, fault)));
         let mut logged = logged_cause(check, service, &servers, onset);
-        // The wait names the server that does not answer.
-        if matches!(activity, Activity::Waiting(..)) {
-            logged.take_if(|logged| logged.error == LoggedError::ReadTimeout);
-        }
+        // A wait names the server that does not answer, and a program that fails with an exception does not hang.
+        let is_waiting = matches!(activity, Activity::Waiting(..));
+        let hangs = fault == Some(ProbeFault::Timeout);
+        logged.take_if(|logged| {
+            (is_waiting && logged.error == LoggedError::ReadTimeout) || (hangs && logged.error.is_vague())
+        });
         let error = logged.as_ref().map(|logged| logged.error);
         let faulty_server = logged.as_ref().and_then(|logged| logged.faulty_server);
         match activity {
@@ -265,7 +267,7 @@ fn lesser_suspect(
     }
     let mut change = change_or_restart(check, service, dependencies, onset);
     // A known fault of the server has probably made the job fail too.
-    let is_unexplained = evidence.leads.is_empty() || evidence.error == Some(LoggedError::Exception);
+    let is_unexplained = evidence.leads.is_empty() || evidence.error.is_some_and(LoggedError::is_vague);
     if change.is_none() && is_unexplained {
         change = failed_job(tables, service, dependencies, onset);
     }

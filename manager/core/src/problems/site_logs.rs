@@ -10,7 +10,7 @@ use crate::explain::logged_errors::{describe, remedy};
 use crate::explain::remedies::in_compose_file;
 use crate::limits::DAMAGE_CLEAN_LOG;
 use crate::named_hosts::has_only_internal_networks;
-use crate::names::{node_name, task_name};
+use crate::names::{name_list, node_name, task_name};
 use crate::store::Tables;
 use crate::volumes::advice::{backup_may_help, for_damaged_files};
 
@@ -43,10 +43,8 @@ pub(super) fn logged_cause(
 ) -> Option<LoggedCause> {
     let of_site = logged_by(check, site);
     // A database passes its errors on to its clients, so one that both log comes from the server.
-    let comes_from_server = |error: LoggedError| {
-        let explains_site = of_site.is_none_or(|own| own.error == error || own.error.may_be_an_effect());
-        explains_site || error.is_root_cause()
-    };
+    let comes_from_server =
+        |error: LoggedError| error.is_root_cause() || of_site.is_none_or(|own| may_follow(own.error, error));
     let of_server = servers
         .iter()
         .filter_map(|server| logged_by(check, server))
@@ -70,6 +68,11 @@ pub(super) fn logged_cause(
     );
     if may_be_of_node && let Some(node) = link.task.node {
         cause += &format!(" That task runs on {}.", node_name(check.tables, node));
+    }
+    // The log may have only an address.
+    if error == LoggedError::ConnectionRefused && link.service.id == site.id && !servers.is_empty() {
+        let names = servers.iter().map(|server| server.spec.name.clone()).collect();
+        cause += &format!(" The site may need {}.", name_list(names));
     }
     let remedy = if error == LoggedError::ConnectionLimit
         && let Some((holder, server)) = connection_holder(check, site)
@@ -110,7 +113,9 @@ pub(super) fn logged_cause(
         }
     }
     let restart = restart_command(&site.spec.name);
-    if !fix.contains(&restart) {
+    if error.is_vague() {
+        fix += &format!(" If that error is unrelated and the program hangs, restart it with {restart}.");
+    } else if !fix.contains(&restart) {
         fix += &format!(" If the site still fails after the repair, restart it with {restart}.");
     }
     let arises_at_server = link.service.id != site.id && !error.is_about_client();
@@ -120,6 +125,18 @@ pub(super) fn logged_cause(
         cause,
         fix,
     })
+}
+
+/// Returns whether a site's error may follow from the one that its server logs.
+fn may_follow(of_site: LoggedError, of_server: LoggedError) -> bool {
+    if of_site == of_server {
+        return true;
+    }
+    // The server may log this about another of its clients.
+    if of_server.is_about_client() {
+        return of_site.may_follow_failed_query();
+    }
+    of_site.may_be_an_effect() && (of_site.is_vague() || !of_server.is_vague())
 }
 
 /// Returns the names of the client and the server in the site's stack that have the most connections between them.
