@@ -96,11 +96,11 @@ const FOR_DAMAGED_INDEX: &str = "rebuild the index that the log names with REIND
     check the database's disk";
 const FOR_API_REFUSAL: &str = "look up the status in the log, and that provider's notices: 404 or 410 means a wrong URL or \
     a retired API, 402 an unpaid account, and 400 or 422 a request that it no longer accepts; then correct the account, \
-    the URL or the request";
+    the URL or the request; also check that its name resolves to that server, and not to another, such as this swarm";
 const FOR_REDIRECT_LOOP: &str = "check the scheme and the path of the URL that it calls; if they are right, have that \
     server's owner correct its redirect";
-const FOR_MAIL_REFUSED: &str = "read the mail server's reason in the log, and correct the sender's address, its domain or \
-    the account's limits at that provider";
+const FOR_MAIL_REFUSED: &str = "do what the mail server's reply in the log demands: that may be STARTTLS or a login \
+    in the program's mail settings, or a change of the sender's address, its domain or the account at that provider";
 const FOR_QUERY_MISMATCH: &str = "undo or complete the last change of the schema, so that the type, function, extension, \
     view or constraint that the log names is as the program expects, or deploy the version that matches the database";
 const FOR_QUERY_ERROR: &str = "read that error; if the code has not changed, undo the last change of the database's \
@@ -162,7 +162,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Unreachable => "that a server's address cannot be reached",
         LoggedError::WrongKeyType => "that a key in Redis holds another type of value than it expects",
         LoggedError::BusyScript => "that a script keeps Redis busy",
-        LoggedError::Certificate => "that a server's certificate has expired or is not trusted",
+        LoggedError::Certificate => "that it does not accept a server's certificate",
         LoggedError::CertificateName => "that a server's certificate is for another host name",
         LoggedError::TlsHandshake => "that the TLS handshake with a server fails",
         LoggedError::ClientCertificate => "that a server demands a client certificate which it lacks",
@@ -451,9 +451,9 @@ fn for_certificate(spec: &ServiceSpec) -> String {
         format!("probably the config or secret at {}", name_list(files))
     };
     format!(
-        "if that server has a new CA, add it to the file of CAs that the program uses, which is {place}, and deploy \
-         it; if the server's certificate has expired, or lacks its intermediate, have that corrected; \
-         also check the node's clock"
+        "go by the reason in the log: if that server has a new CA, add it to the file of CAs that the program uses, \
+         which is {place}, and deploy it; for any other reason, such as an expiry, a weak key or a missing \
+         intermediate, have the server's owner replace its certificate; also check the node's clock"
     )
 }
 

@@ -83,7 +83,7 @@ pub(super) fn activity(
             }
             let restart = restart_command(&site.spec.name);
             fixes.push(format!(
-                "If that server works and the site still does not, the site itself hangs: restart it with {restart}."
+                "If the site still fails once it can reach that server, restart it with {restart}."
             ));
             Activity::Waiting(causes.join(" "), fixes.join(" "))
         }
@@ -251,7 +251,7 @@ fn for_unreachable_address(host: &str) -> String {
     format!(
         "If other machines cannot reach it either, check that address, and start its server. Otherwise look on {host} \
          for the rule that drops the packets, with `nft list ruleset`, or diverts them, with `ip rule` and `ip route`. \
-         Also check your provider's firewall."
+         On the node's own subnet, `ip neigh` shows a wrong ARP entry. Also check your provider's firewall."
     )
 }
 
