@@ -289,6 +289,8 @@ pub(crate) const LOGGED_ERROR_PERIOD: Duration = Duration::from_secs(5);
 
 /// How often the mounts of a failing site's task are checked. A mount hangs if its check takes this long.
 pub(crate) const MOUNT_CHECK_PERIOD: Duration = Duration::from_secs(5);
+/// The largest mounted file that is compared with the host's. Settings and keys are much smaller.
+pub(crate) const MOUNTED_FILE_BYTES: u64 = 1 << 20;
 /// How long a process must wait for the lock of a file before that counts. It is shorter than the pause between checks.
 pub(crate) const FILE_LOCK_HELD: Duration = Duration::from_secs(2);
 /// The threads of these checks, including those that still hang after their task is no longer sampled.

@@ -17,7 +17,7 @@ use shoal_proto::model::{MountFault, MountFaultKind};
 use tokio::sync::Semaphore;
 
 use crate::file_locks::awaited_file;
-use crate::limits::{MOUNT_CHECK_PERIOD, MOUNT_CHECKS_MAX, MOUNT_FULL_BYTES};
+use crate::limits::{MOUNT_CHECK_PERIOD, MOUNT_CHECKS_MAX, MOUNT_FULL_BYTES, MOUNTED_FILE_BYTES};
 
 /// The daemon may mount something else in place of these paths of the host, or their contents differ between
 /// namespaces.
@@ -83,8 +83,10 @@ impl Check {
                     return publish(Some(with_target(kind)));
                 }
             }
-            publish(None);
-            publish(locked_mount(&record.mounts, pid));
+            // Neither of these need be a fault, so they come last.
+            let outdated = outdated_mount(&record.mounts, &root);
+            publish(outdated.clone());
+            publish(locked_mount(&record.mounts, pid).or(outdated));
         };
         let thread = thread::Builder::new().name("mount-check".to_owned()).spawn(run).ok()?;
         Some(Self {
@@ -93,6 +95,41 @@ impl Check {
             result,
         })
     }
+}
+
+/// Blocks.
+fn outdated_mount(mounts: &[MountPoint], root: &Path) -> Option<MountFault> {
+    let mut comparable = mounts.iter().filter(|mount| is_comparable_with_host(mount));
+    let mount = comparable.find(|mount| is_outdated_file(&in_container(mount, root), &mount.source))?;
+    Some(MountFault {
+        target: mount.target.clone(),
+        kind: MountFaultKind::Outdated,
+    })
+}
+
+/// Most editors replace a file instead of writing to it, and a mount keeps the old one.
+fn is_outdated_file(mounted: &Path, source: &Path) -> bool {
+    let content = |path: &Path| {
+        let file = fs::metadata(path).ok()?;
+        if !file.is_file() || file.len() > MOUNTED_FILE_BYTES {
+            return None;
+        }
+        fs::read(path).ok()
+    };
+    let is_unlinked = fs::metadata(mounted).is_ok_and(|file| file.nlink() == 0);
+    is_unlinked
+        && content(mounted)
+            .zip(content(source))
+            .is_some_and(|(old, new)| old != new)
+}
+
+fn in_container(mount: &MountPoint, root: &Path) -> PathBuf {
+    root.join(mount.target.trim_start_matches('/'))
+}
+
+fn is_comparable_with_host(mount: &MountPoint) -> bool {
+    let is_special = SPECIAL_SOURCES.iter().any(|path| mount.source.starts_with(path));
+    mount.kind == "bind" && !is_special
 }
 
 /// Blocks.
@@ -108,7 +145,7 @@ fn locked_mount(mounts: &[MountPoint], pid: i32) -> Option<MountFault> {
 
 /// `root` is the container's root directory. Blocks.
 fn fault_of(mount: &MountPoint, root: &Path) -> Option<MountFaultKind> {
-    let mounted = root.join(mount.target.trim_start_matches('/'));
+    let mounted = in_container(mount, root);
     let space = match statvfs(&mounted) {
         Ok(space) => space,
         Err(
@@ -130,8 +167,7 @@ fn fault_of(mount: &MountPoint, root: &Path) -> Option<MountFaultKind> {
     if is_deleted_socket(&mounted) {
         return Some(MountFaultKind::DeletedSocket);
     }
-    let is_special = SPECIAL_SOURCES.iter().any(|path| mount.source.starts_with(path));
-    if mount.kind != "bind" || is_special {
+    if !is_comparable_with_host(mount) {
         return None;
     }
     compare_with_host(&mounted, &mount.source)
@@ -160,7 +196,7 @@ fn obstacle_to_writes(space: &StatVfs) -> Option<MountFaultKind> {
     }
 }
 
-/// Ignores a single file, because every editor replaces one, and the task's copy remains usable.
+/// Ignores a single file, whose old version remains usable.
 fn compare_with_host(mounted: &Path, source: &Path) -> Option<MountFaultKind> {
     let mounted = fs::metadata(mounted).ok().filter(fs::Metadata::is_dir)?;
     match fs::metadata(source) {
@@ -201,6 +237,21 @@ mod tests {
         assert!(!is_deleted_socket(&mounted));
         fs::remove_file(&path).unwrap();
         assert!(is_deleted_socket(&mounted));
+    }
+
+    #[test]
+    fn a_file_is_outdated_once_it_is_replaced_with_other_content() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("token");
+        fs::write(&path, "old").unwrap();
+        let file = fs::File::open(&path).unwrap();
+        let mounted = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        assert!(!is_outdated_file(&mounted, &path));
+        for (content, is_outdated) in [("old", false), ("new", true)] {
+            fs::remove_file(&path).unwrap();
+            fs::write(&path, content).unwrap();
+            assert_eq!(is_outdated_file(&mounted, &path), is_outdated);
+        }
     }
 
     #[test]

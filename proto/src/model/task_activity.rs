@@ -62,6 +62,8 @@ pub enum MountFaultKind {
     Immutable,
     /// The task waits for the lock of a file in it, which a process outside the container holds.
     Locked,
+    /// The mount is a single file, and the host now has another one with other content at its source.
+    Outdated,
     #[serde(other)]
     Unknown,
 }

@@ -3,7 +3,8 @@
 //! A recent change is only a suspect. Its advice is added to the advice for the symptom, and never replaces it.
 
 use shoal_proto::model::{
-    Condition, LoggedError, ProbeFault, Problem, Rule, Service, ServiceId, Severity, TaskState, Timestamp, Workload,
+    Condition, LoggedError, MountFaultKind, ProbeFault, Problem, Rule, Service, ServiceId, Severity, TaskState,
+    Timestamp, Workload,
 };
 use shoal_syntax::label::ROUTE_TIMEOUT;
 
@@ -191,11 +192,11 @@ impl Evidence {
     ) -> Self {
         let servers = servers_in_stack(check.tables, service);
         let mut leads = Vec::new();
-        let mut mount_fault = None;
-        if let Some(found) = mount_cause(check, service, &servers) {
-            mount_fault = Some(found.kind);
-            leads.push((found.cause, found.fix));
-        }
+        let mut mount = mount_cause(check, service, &servers);
+        // The holder of a lock may itself wait for a server.
+        let lock = mount.take_if(|found| found.kind == MountFaultKind::Locked);
+        let mount_fault = mount.as_ref().map(|found| found.kind);
+        leads.extend(mount.map(|found| (found.cause, found.fix)));
         // If the errors cleared and then returned, date the restore from their return.
         let onset = onset.map(|onset| onset.max(first_reported(check, fault)));
         let mut logged = logged_cause(check, service, &servers, onset);
@@ -216,6 +217,8 @@ impl Evidence {
             Activity::Busy if fault == Some(ProbeFault::Timeout) => leads.push(for_busy_site(service, url)),
             Activity::Stuck(..) | Activity::Busy | Activity::Unknown => {}
         }
+        let has_faulty_mount = lock.is_some() || mount_fault.is_some_and(|fault| fault != MountFaultKind::Outdated);
+        leads.extend(lock.map(|found| (found.cause, found.fix)));
         let repeats_mount_fault = mount_fault.is_some_and(|fault| is_effect_of(fault, error));
         if let Some(logged) = logged
             && !repeats_mount_fault
@@ -224,7 +227,7 @@ impl Evidence {
         }
         Self {
             leads,
-            rules_out_restart: mount_fault.is_some() || error.is_some_and(rules_out_restart),
+            rules_out_restart: has_faulty_mount || error.is_some_and(rules_out_restart),
             error,
             faulty_server,
         }

@@ -17,7 +17,8 @@ pub(super) struct MountCause {
 
 /// Returns whether the error in a log only follows from the mount's fault.
 pub(super) fn is_effect_of(fault: MountFaultKind, error: Option<LoggedError>) -> bool {
-    let is_failed_write = matches!(error, Some(LoggedError::NoSpace | LoggedError::ReadOnlyFiles));
+    let is_failed_write =
+        fault != MountFaultKind::Outdated && matches!(error, Some(LoggedError::NoSpace | LoggedError::ReadOnlyFiles));
     let is_own_error = matches!(
         (fault, error),
         (MountFaultKind::DeletedSocket, Some(LoggedError::ConnectionRefused))
@@ -42,14 +43,7 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<Mount
         .find(|mount| mount.target == fault.target)
         .map(|mount| &mount.kind);
     let is_tmpfs = matches!(kind, Some(MountKind::Tmpfs { .. }));
-    let source = match kind {
-        Some(MountKind::Bind { source, .. }) => source.clone(),
-        Some(MountKind::Volume { source, .. }) if !source.is_empty() => format!("volume {source}"),
-        Some(MountKind::Tmpfs { .. }) => "a tmpfs".to_owned(),
-        Some(MountKind::Volume { .. } | MountKind::Cluster { .. } | MountKind::Image { .. }) | None => {
-            "a volume".to_owned()
-        }
-    };
+    let source = describe_source(kind);
     let restart = restart_command(name);
     let (state, repair) = match fault.kind {
         MountFaultKind::Full | MountFaultKind::NoInodes if is_tmpfs => (
@@ -115,6 +109,10 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<Mount
             ),
         ),
         MountFaultKind::Locked => ("has a file for whose lock the task waits", for_lock(&node)),
+        MountFaultKind::Outdated => (
+            "is a file that has since been replaced on the host, so the task still sees the old content",
+            format!("If it needs the new content, give it that with {restart}."),
+        ),
         MountFaultKind::Unknown => return None,
     };
     let cause = format!(
@@ -130,10 +128,21 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<Mount
     })
 }
 
+fn describe_source(kind: Option<&MountKind>) -> String {
+    match kind {
+        Some(MountKind::Bind { source, .. }) => source.clone(),
+        Some(MountKind::Volume { source, .. }) if !source.is_empty() => format!("volume {source}"),
+        Some(MountKind::Tmpfs { .. }) => "a tmpfs".to_owned(),
+        Some(MountKind::Volume { .. } | MountKind::Cluster { .. } | MountKind::Image { .. }) | None => {
+            "a volume".to_owned()
+        }
+    }
+}
+
 fn for_lock(node: &str) -> String {
     format!(
-        "A process outside the task holds that lock, so a restart does not help. On {node}, `lslocks -o \
-         COMMAND,PID,BLOCKER,PATH` shows the file, and that process as the BLOCKER. End it, or let it finish. If it has \
+        "A process of the host or of another task holds that lock. On {node}, `lslocks -o COMMAND,PID,BLOCKER,PATH` \
+         shows the file, and that process as the BLOCKER. End it, or let it finish. If it has \
          exited, a child has inherited the lock, which fuser finds by the file's path."
     )
 }
