@@ -14,6 +14,9 @@ pub const READY_TO_REBOOT: &str = "ready to reboot";
 /// Part of a backup's warning, and of its problem, if it has found much less data than the one before. It never changes.
 pub const DATA_SHRUNK: &str = "shrunk to half or less";
 
+/// Part of a backup's error if the service's own command has failed. The exit code follows. It never changes.
+pub const COMMAND_EXIT: &str = "the command before the snapshot exited with code ";
+
 /// Why a task is held back or has been stopped, or why a task whose container runs is not ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

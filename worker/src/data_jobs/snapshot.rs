@@ -11,6 +11,7 @@ use std::time::Instant;
 
 use shoal_engine::{ContainerRecord, ContainerView, MountPoint, Owner};
 use shoal_proto::model::{DataIdentities, DataIdentity, DataJobSuccess, SnapshotOptions, Timestamp, Tree, VolumeFault};
+use shoal_syntax::reason::COMMAND_EXIT;
 use shoal_transfer::{LIVE_PASSES_MAX, Sink, Size, Snapshotter, TransferError, check_space};
 use shoal_volume::Volumes;
 
@@ -290,10 +291,7 @@ pub(super) fn run_commands(job: &Job) -> Result<CommandsRun, StepError> {
         // The errors are the job's cancellation, a panic of the spawned task, and the engine's.
         let (code, output) = job.wait(running)???;
         if code != 0 {
-            return Err(StepError(format!(
-                "the command before the snapshot exited with code {code}: {:?}",
-                output.trim()
-            )));
+            return Err(StepError(format!("{COMMAND_EXIT}{code}: {:?}", output.trim())));
         }
     }
     Ok(CommandsRun::Done { _lock: lock })

@@ -131,6 +131,8 @@ pub(super) fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: b
             "Add that program to the image, or correct the label, and deploy the service.".to_owned(),
             "Then",
         )
+    } else if matches!(failure, Some(BackupFailure::Command(_))) {
+        (for_failed_command(record), "Then")
     } else if cause.contains(WEB_PAGE) {
         (REMOVE_SIGN_IN.to_owned(), "Then")
     } else if failure == Some(BackupFailure::Storage) {
@@ -139,6 +141,15 @@ pub(super) fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: b
         (SEE_STATUS.to_owned(), "Remove the cause, then")
     };
     first_step + &repetition_advice(record, next)
+}
+
+fn for_failed_command(record: &BackupRecord) -> String {
+    format!(
+        "`shoal backup status {}` shows the command's output. If the service's port, users, databases or paths have \
+         changed, adapt the command in that label, and deploy it. If it waits for a lock, end the session that holds \
+         that. Otherwise repair what the output reports.",
+        record.subject()
+    )
 }
 
 /// Returns the first step after an error of restic, and the opening of the next.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use shoal_proto::model::{Activity, BackupRecord, Service};
 use shoal_syntax::label::SNAPSHOT_MAX_FREEZE;
+use shoal_syntax::reason::COMMAND_EXIT;
 
 use super::task_fixes::is_safe_to_paste;
 use crate::backups::risk::retention_error;
@@ -14,7 +15,6 @@ use crate::limits::FREEZE_DEFAULT;
 use crate::store::Tables;
 use crate::volumes::backed_up::BackedUpSlot;
 
-const COMMAND_EXIT: &str = "the command before the snapshot exited with code ";
 const MISSING_REPOSITORY: &str = "had backups, but is missing now";
 const LOST_FILES: &str = "it and earlier ones may not be restorable";
 const LOCKED: &str = "repository is already locked";
