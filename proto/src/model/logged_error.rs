@@ -72,6 +72,8 @@ pub enum LoggedError {
     ApiRefusal,
     RedirectLoop,
     MailRefused,
+    /// Any other error of an HTTP client.
+    CallFailed,
 
     // Its database
     MissingDatabase,
@@ -175,7 +177,7 @@ impl LoggedError {
     /// Returns whether this only says where to look, so that any other evidence is better.
     #[must_use]
     pub fn is_vague(self) -> bool {
-        matches!(self, Self::Exception | Self::QueryError)
+        matches!(self, Self::Exception | Self::QueryError | Self::CallFailed)
     }
 
     /// Returns whether a client may log this when a query of its own, or of its backend, has failed.

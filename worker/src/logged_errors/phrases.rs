@@ -322,6 +322,9 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "signaturedoesnotmatch",
             "smtpauthenticationerror",
             "535 5.7.8",
+            "invalid_grant",
+            "invalid_client",
+            "expiredtoken",
             "error*401 unauthorized",
         ],
     ),
@@ -428,6 +431,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         LoggedError::ClientCertificate,
         &[
             "alert certificate required",
+            "alert unsupported certificate",
             "connection requires a valid client certificate",
             "certificate authentication failed for user",
         ],
@@ -603,6 +607,20 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (
+        LoggedError::CallFailed,
+        &[
+            "typeerror: fetch failed",
+            "typeerror: terminated",
+            "axioserror",
+            "error: socket hang up",
+            "requests.exceptions.",
+            "urllib.error.urlerror",
+            "http.client.badstatusline",
+            "http.client.incompleteread",
+            "http.client.remotedisconnected",
+        ],
+    ),
+    (
         LoggedError::QueryError,
         &[
             "psycopg2.errors.",
@@ -653,10 +671,6 @@ pub(super) fn recognize(line: &str) -> Option<LoggedError> {
         LoggedError::MissingVariable | LoggedError::MissingFile | LoggedError::MissingSecret
     );
     if may_be_optional && line.contains("warn") {
-        return None;
-    }
-    // Node.js wraps every error of a request in this one.
-    if *error == LoggedError::Exception && line.contains("fetch failed") {
         return None;
     }
     Some(*error)
@@ -855,7 +869,11 @@ mod tests {
                 Some(LoggedError::ApiKey),
             ),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
-            ("TypeError: fetch failed", None),
+            ("TypeError: fetch failed", Some(LoggedError::CallFailed)),
+            (
+                "OAuthError: (invalid_grant) Token has been revoked.",
+                Some(LoggedError::ApiKey),
+            ),
             ("    except KeyError:", None),
         ] {
             assert_eq!(recognize(line), error, "{line}");

@@ -27,8 +27,8 @@ const FOR_PRIVILEGED_PORT: &str =
 const FOR_QUERY_TIMEOUT: &str = "make the query faster, as with an index, or raise statement_timeout";
 const FOR_SEQUENCE_EXHAUSTED: &str = "change that sequence and its column to bigint";
 const FOR_MISSING_CODE: &str = "add the missing module or library to the image, or check the mount that should have it";
-const FOR_API_KEY: &str =
-    "get a valid key from that provider, put it in the service's secret or variable, and deploy it";
+const FOR_API_KEY: &str = "get a valid key or token from that provider, and put it in the service's secret, with \
+    shoal secret update, or in its variable";
 const FOR_API_FORBIDDEN: &str = "at that server's provider, check the key's permissions, and that any list of allowed \
     addresses has the public address of each node";
 const FOR_API_QUOTA: &str = "raise the quota at that provider, or call it less often";
@@ -116,6 +116,8 @@ const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and corre
     data directory; then run BGSAVE in redis-cli, and do not restart Redis before that has succeeded";
 const FOR_MISSING_PEER: &str = "bring back the server that INFO replication or CLUSTER INFO in redis-cli shows as missing; \
     if it is gone for good, run CONFIG SET min-replicas-to-write 0 on a primary, or REPLICAOF NO ONE on a replica";
+const FOR_FAILED_CALL: &str = "read why it fails, and find the server that the failing page calls; if its answer is \
+    invalid or incomplete, have its owner repair it, or the proxy in front of it";
 
 /// Continues "Its log reports".
 pub(crate) fn describe(error: LoggedError) -> &'static str {
@@ -147,8 +149,9 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Exception => "an exception in the program's own code",
         LoggedError::ApiRefusal => "that a server which it calls refuses its requests with a 4xx status",
         LoggedError::RedirectLoop => "that a server which it calls redirects in a loop",
+        LoggedError::CallFailed => "that a call to another server fails",
         LoggedError::MailRefused => "that a mail server refuses its messages",
-        LoggedError::ApiKey => "that a server which it calls rejects its API key or password",
+        LoggedError::ApiKey => "that a server which it calls rejects its API key, token or password",
         LoggedError::ApiForbidden => "that a server which it calls refuses its requests with status 403",
         LoggedError::ApiQuota => "that an API which it calls refuses further requests with status 429",
         LoggedError::ApiFailure => "that a server which it calls answers with a 5xx status",
@@ -165,7 +168,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Certificate => "that it does not accept a server's certificate",
         LoggedError::CertificateName => "that a server's certificate is for another host name",
         LoggedError::TlsHandshake => "that the TLS handshake with a server fails",
-        LoggedError::ClientCertificate => "that a server demands a client certificate which it lacks",
+        LoggedError::ClientCertificate => "that a server refuses its client certificate, or demands one",
         LoggedError::Clock => "a certificate or a token that is not valid yet, or a wrong clock",
         LoggedError::ReadTimeout => "that a server which it calls does not answer in time",
         LoggedError::AccessRule => "that the database's access rules refuse the login",
@@ -273,6 +276,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::ReadTimeout => FOR_READ_TIMEOUT.to_owned(),
         LoggedError::ApiRefusal => FOR_API_REFUSAL.to_owned(),
         LoggedError::RedirectLoop => FOR_REDIRECT_LOOP.to_owned(),
+        LoggedError::CallFailed => FOR_FAILED_CALL.to_owned(),
         LoggedError::MailRefused => FOR_MAIL_REFUSED.to_owned(),
         LoggedError::QueryMismatch => FOR_QUERY_MISMATCH.to_owned(),
         LoggedError::QueryError => FOR_QUERY_ERROR.to_owned(),
