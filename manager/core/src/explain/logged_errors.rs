@@ -3,7 +3,7 @@
 //! A description only says what the log reports. A visitor can often write to a log, so no remedy has a command that
 //! changes data when it is pasted as it is, except for the deletion of an empty lock file.
 
-use shoal_proto::model::{LoggedError, SecretOrConfigTarget, ServiceMode, ServiceSpec, UpdateOrder};
+use shoal_proto::model::{LoggedError, MountKind, SecretOrConfigTarget, ServiceMode, ServiceSpec, UpdateOrder};
 
 use super::remedies::{fresh_container, in_compose_file, more_processes, up_command};
 use crate::names::{name_list, shell_word};
@@ -33,8 +33,9 @@ const FOR_API_FORBIDDEN: &str = "at that server's provider, check the key's perm
     addresses has the public address of each node";
 const FOR_API_QUOTA: &str = "raise the quota at that provider, or call it less often";
 const FOR_API_FAILURE: &str = "repair the server that the log names, or look at its provider's status page";
-const FOR_REFUSED_VALUE: &str = "correct the rows, the column or the constraint that the log names, or \
-    deploy the version that matches the database";
+const FOR_REFUSED_VALUE: &str = "keep the constraint, and correct the value or the row that the log names; if a \
+    column is null, restore its default, or enable the trigger that fills it; if the schema has changed on purpose, \
+    deploy the version that matches it";
 const FOR_DEADLOCK: &str =
     "stop the job or session that changes the same rows; then make both lock them in the same order";
 const FOR_TRANSACTION_IDS: &str =
@@ -109,13 +110,13 @@ const FOR_MISSING_PARTITION: &str = "create the partition for the row that the d
     ... PARTITION OF; then repair the job that should create partitions in advance";
 const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads or recovers its data; if it keeps \
     crashing, remove that cause; if it shuts down or waits as a standby, end that state or restart it";
-const FOR_DATABASE_LIMIT: &str = "raise the database's setting, or make the query or the value smaller; the database's \
-    log names the setting, except for max_locks_per_transaction in PostgreSQL, and proto-max-bulk-len or databases \
-    in Redis";
+const FOR_DATABASE_LIMIT: &str = "make the query or the value smaller, or raise the setting that the database's log \
+    names, with ALTER SYSTEM and a restart of PostgreSQL; in Redis, it is proto-max-bulk-len or databases";
 const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of its \
     data directory; then run BGSAVE in redis-cli, and do not restart Redis before that has succeeded";
-const FOR_MISSING_PEER: &str = "bring back the server that INFO replication or CLUSTER INFO in redis-cli shows as missing; \
-    if it is gone for good, run CONFIG SET min-replicas-to-write 0 on a primary, or REPLICAOF NO ONE on a replica";
+const FOR_MISSING_PEER: &str = "find the missing server with INFO replication or CLUSTER INFO in redis-cli, and \
+    start it; if it runs, its log says why it cannot connect, as with an old masterauth; only if it is gone for \
+    good, run CONFIG SET min-replicas-to-write 0 on a primary, or REPLICAOF NO ONE on a replica";
 const FOR_FAILED_CALL: &str = "read why it fails, and find the server that the failing page calls; if its answer is \
     invalid or incomplete, have its owner repair it, or the proxy in front of it";
 
@@ -186,7 +187,9 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::DatabaseLimit => "that a query or a value exceeds a limit of the database",
         LoggedError::LostSetup => "that the database has lost a prepared statement, a script or a consumer group",
         LoggedError::SaveFailed => "that Redis refuses writes, because it cannot save its data",
-        LoggedError::MissingPeer => "that Redis refuses commands, because a replica, its primary or a shard is missing",
+        LoggedError::MissingPeer => {
+            "that Redis refuses commands, because it has lost a replica, its primary or a shard"
+        }
         LoggedError::Privilege => "that the database user lacks a privilege",
         LoggedError::DuplicateKey => "that the database refuses a duplicate key",
         LoggedError::Lock => "that another session holds a lock in the database",
@@ -410,8 +413,13 @@ fn for_unreachable_server(spec: &ServiceSpec, restart: &str) -> String {
 
 fn for_file_permission(spec: &ServiceSpec) -> String {
     let user = spec.task.container.user.as_deref().unwrap_or("the program's user ID");
-    let mut advice =
-        "correct the owner or the mode of the file that the log names, with chown or chmod on its node".to_owned();
+    let mut advice = "correct the owner or the mode of the file that the log names, with chown or chmod on its node; \
+                      each directory above it needs the x bit too, which namei -l shows"
+        .to_owned();
+    let renamed = renamed_host_paths(spec);
+    if !renamed.is_empty() {
+        advice += &format!("; on that node, {}", name_list(renamed));
+    }
     let host_paths: Vec<String> = data_paths(&spec.task).map(str::to_owned).collect();
     if !host_paths.is_empty() {
         advice += &format!(
@@ -426,6 +434,19 @@ fn for_file_permission(spec: &ServiceSpec) -> String {
         );
     }
     advice
+}
+
+/// Returns a clause for each bind mount whose path in the container differs from that on the host.
+fn renamed_host_paths(spec: &ServiceSpec) -> Vec<String> {
+    let mut clauses = Vec::new();
+    for mount in &spec.task.container.mounts {
+        if let MountKind::Bind { source, .. } = &mount.kind
+            && *source != mount.target
+        {
+            clauses.push(format!("{} is {source}", mount.target));
+        }
+    }
+    clauses
 }
 
 fn for_name_lookup(spec: &ServiceSpec) -> String {
@@ -561,9 +582,7 @@ fn for_read_only_files(spec: &ServiceSpec) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use shoal_proto::model::{
-        FileTarget, Id, Mount, MountKind, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef,
-    };
+    use shoal_proto::model::{FileTarget, Id, Mount, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef};
 
     use super::*;
 
@@ -598,6 +617,7 @@ mod tests {
         spec.task.container.mounts.push(Mount::new(kind, "/data"));
         spec.task.container.user = Some("1000:1000".to_owned());
         let advice = remedy(&spec, 1, LoggedError::FilePermission);
+        assert!(advice.contains("/data is /srv/books"), "{advice}");
         assert!(advice.contains("writes to /srv/books"), "{advice}");
         assert!(advice.ends_with("chown -R with 1000:1000 on it"), "{advice}");
     }

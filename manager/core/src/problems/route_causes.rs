@@ -211,8 +211,8 @@ impl Evidence {
         match activity {
             // Long polls look like a server that hangs.
             Activity::Waiting(..) if error == Some(LoggedError::WebServerLimit) => {}
-            // A database ends a deadlock by itself, so its sessions would show nothing.
-            Activity::Waiting(..) if error == Some(LoggedError::Deadlock) => {}
+            // A database ends these queries by itself, so its sessions would show nothing.
+            Activity::Waiting(..) if matches!(error, Some(LoggedError::Deadlock | LoggedError::DatabaseLimit)) => {}
             Activity::Waiting(cause, fix) => leads.push((cause, fix)),
             Activity::Busy if fault == Some(ProbeFault::Timeout) => leads.push(for_busy_site(service, url)),
             Activity::Stuck(..) | Activity::Busy | Activity::Unknown => {}

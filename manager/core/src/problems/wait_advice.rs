@@ -250,8 +250,9 @@ fn for_silent_address(host: &str, address: IpAddr) -> String {
 fn for_unreachable_address(host: &str) -> String {
     format!(
         "If other machines cannot reach it either, check that address, and start its server. Otherwise look on {host} \
-         for the rule that drops the packets, with `nft list ruleset`, or diverts them, with `ip rule` and `ip route`. \
-         On the node's own subnet, `ip neigh` shows a wrong ARP entry. Also check your provider's firewall."
+         for a rule that drops the packets or rewrites their address (NAT), with `nft list ruleset`, in the tables that \
+         are not Shoal's. `ip rule` and `ip route` show whether they are diverted, and `ip neigh` shows a wrong ARP \
+         entry. Also check your provider's firewall."
     )
 }
 
