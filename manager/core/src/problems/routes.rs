@@ -235,9 +235,9 @@ fn describe_rate(tables: &Tables, rate: ErrorRate) -> String {
     let node = node_name(tables, rate.node);
     // The percentage includes the requests from before an outage.
     let share = if rate.is_down && rate.percent < 100 {
-        "most or all of them".to_owned()
+        "most or all requests".to_owned()
     } else {
-        format!("{}% of those in the last 3 minutes", rate.percent)
+        format!("{}% of the requests in the last 3 minutes", rate.percent)
     };
     if let Some(reason) = rate.connect_fault.and_then(describe_connect_fault) {
         return format!("At the proxy on {node}, {share} fail. {reason}");

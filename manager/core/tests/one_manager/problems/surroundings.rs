@@ -736,7 +736,7 @@ fn an_outage_without_a_probe_names_refused_connections_and_no_outdated_rate() {
     report.failing_routes[0].connect_fault = Some(ConnectFault::Refused);
     swarm.report(report);
     swarm.wait(100);
-    swarm.assert_outage("most or all of them fail. A running task refuses connections");
+    swarm.assert_outage("most or all requests fail. A running task refuses connections");
     let fix = &swarm.announced()[0].problem.fix;
     assert!(fix.contains("has exited, `shoal service update --force web`"), "{fix}");
 }
