@@ -123,6 +123,10 @@ pub struct FailingRoute {
     /// Most requests have failed for a minute and still do, so this is no single burst. An older node never sets it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_down: bool,
+    /// A request has failed in the last half minute, so the rate does not only count earlier ones. An older node never
+    /// sets it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_ongoing: bool,
     /// Why the proxy's latest attempt to connect to a task has failed. An older node never sets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connect_fault: Option<ConnectFault>,

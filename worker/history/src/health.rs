@@ -141,12 +141,14 @@ impl Health {
         self.report.failing_routes.clear();
         for (key, error_percent) in self.route_errors.observe(errors) {
             let is_down = self.route_errors.has_outage(&key);
+            let is_ongoing = self.route_errors.is_ongoing(&key);
             let connect_fault = connect_faults.get(&key).copied();
             self.report.failing_routes.push(FailingRoute {
                 service: key.service,
                 url: key.url,
                 error_percent,
                 is_down,
+                is_ongoing,
                 connect_fault,
             });
         }

@@ -23,7 +23,7 @@ impl LeaderState {
         if rejection.is_none() {
             let report = sanitize::health(report, self.now);
             self.floating.on_report(node, &report, self.now);
-            self.problems.on_report(node, Some(report), self.now);
+            self.problems.on_report(node, Some(report));
         }
         rejection
     }

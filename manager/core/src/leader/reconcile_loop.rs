@@ -301,7 +301,7 @@ impl LeaderState {
             .extend(self.dispatcher.close(node, CloseReason::HeartbeatTimeout));
         self.fault_reports.remove(node);
         self.clock_offsets.remove(node);
-        self.problems.on_report(node, None, self.now);
+        self.problems.on_report(node, None);
         self.update_suspects();
         let until = self.leases.until(node);
         self.pending_state.change(node, |node| node.status.leased_until = until);

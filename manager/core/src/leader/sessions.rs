@@ -244,7 +244,7 @@ impl LeaderState {
     /// Discards a node's volume and health reports, which are valid only for the session that sent them.
     fn forget_host_reports(&mut self, node: NodeId) {
         self.cache.volumes.forget(node);
-        self.problems.on_report(node, None, self.now);
+        self.problems.on_report(node, None);
     }
 
     /// Stores the status that a worker reports for one of its tasks, if it is news.

@@ -43,8 +43,8 @@ pub(crate) const DOMAIN_REPAIRED_AFTER: Duration = Duration::from_hours(1);
 pub(crate) const DOMAIN_LOOKUPS_MAX: usize = 100;
 pub(crate) const DOMAIN_LOOKUP_PERIOD: Duration = Duration::from_secs(30);
 
-/// A node first reports a route's errors within this time, which is two of its samples.
-pub(crate) const ROUTE_REPORT_LAG: Duration = Duration::from_secs(30);
+/// How long after a route's last error a node may still report its errors as ongoing. That is three of its samples.
+pub(crate) const ONGOING_ERRORS_LINGER: Duration = Duration::from_secs(45);
 
 /// How long errors stay in a route's rate after their cause has ended. The nodes report those of the last three minutes.
 pub(crate) const ERROR_RATE_LINGERS: Duration = Duration::from_mins(4);

@@ -131,8 +131,6 @@ fn defaults(rule: Rule) -> RuleDefaults {
 pub(super) struct Observations {
     /// The last report of each open session.
     pub(super) reports: BTreeMap<NodeId, HealthReport>,
-    /// When each node began to report the errors of a route. There is no time if its first report had them.
-    pub(super) route_errors_since: BTreeMap<(NodeId, String), Timestamp>,
     pub(super) voters: usize,
     /// Since when each voter has been unreachable.
     pub(super) unreachable: BTreeMap<NodeId, Timestamp>,

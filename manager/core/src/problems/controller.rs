@@ -199,7 +199,7 @@ impl Controller {
         let Some(id) = change.id(|node| node.id) else { return };
         self.dirty.extend([Subject::Node(id), Subject::Swarm]);
         if change.after.is_none() {
-            self.on_report(id, None, now);
+            self.on_report(id, None);
         }
         let state_and_spec = |node: &Node| (node.status.state, node.spec.clone());
         if change.before.as_deref().map(state_and_spec) != change.after.as_deref().map(state_and_spec) {
@@ -230,11 +230,8 @@ impl Controller {
     }
 
     /// Replaces a node's report. `None` says that its session has ended.
-    pub(crate) fn on_report(&mut self, node: NodeId, report: Option<HealthReport>, now: Timestamp) {
+    pub(crate) fn on_report(&mut self, node: NodeId, report: Option<HealthReport>) {
         let previous = self.observed.reports.remove(&node);
-        if let Some(previous) = &previous {
-            self.date_route_errors(node, previous, report.as_ref(), now);
-        }
         if previous.is_none() && report.is_some() {
             // Open problems stay unchanged while a report is missing, so evaluate them all with the next batch.
             self.slow_pass_at = self.batch_at;
@@ -257,26 +254,6 @@ impl Controller {
             }
             self.mark_reported(node, &report);
             self.observed.reports.insert(node, report);
-        }
-    }
-
-    fn date_route_errors(
-        &mut self,
-        node: NodeId,
-        previous: &HealthReport,
-        report: Option<&HealthReport>,
-        now: Timestamp,
-    ) {
-        let urls = |report: &HealthReport| -> BTreeSet<String> {
-            report.failing_routes.iter().map(|route| route.url.clone()).collect()
-        };
-        let before = urls(previous);
-        let after = report.map(urls).unwrap_or_default();
-        for url in before.difference(&after) {
-            self.observed.route_errors_since.remove(&(node, url.clone()));
-        }
-        for url in after.difference(&before) {
-            self.observed.route_errors_since.insert((node, url.clone()), now);
         }
     }
 

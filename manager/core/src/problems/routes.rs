@@ -11,7 +11,6 @@ use shoal_syntax::label::ROUTE_CERTIFICATE;
 use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, sentence, subject};
 use super::dependencies::{Dependencies, route_suspects, without_tasks};
 use super::error_remedies::with_remedy;
-use super::releases::has_release_since;
 use super::route_causes::{disk_suspects, likely_cause, short_timeout};
 use super::route_labels::removed_certificate;
 use super::route_start::failing_since;
@@ -21,8 +20,8 @@ use super::site_logs::own_error;
 use super::task_fixes::logs_command;
 use super::{excuses, lost_pages, nodes, pauses, probes, rate_limits, task_tls};
 use crate::limits::{
-    ERROR_RATE_LINGERS, FIRST_CERTIFICATE_DELAY, PROBLEM_SLOW_PERIOD, ROUTE_DOWN_DELAY, ROUTE_DOWN_PERCENT,
-    ROUTE_ESCALATION_PERCENT, ROUTE_EXPIRY_CRITICAL, ROUTE_REPORT_LAG,
+    ERROR_RATE_LINGERS, FIRST_CERTIFICATE_DELAY, ONGOING_ERRORS_LINGER, PROBLEM_SLOW_PERIOD, ROUTE_DOWN_DELAY,
+    ROUTE_DOWN_PERCENT, ROUTE_ESCALATION_PERCENT, ROUTE_EXPIRY_CRITICAL,
 };
 use crate::names::{node_name, utc};
 use crate::predicates::is_live;
@@ -328,7 +327,7 @@ fn is_left_over(check: &Check<'_>, service: &Service, url: &str, rate: ErrorRate
 }
 
 /// Returns whether the rate may only count the errors of an outage whose end has been announced. With a short alert
-/// delay, or with a release, that end comes before the errors have left the rate. New errors after a release count.
+/// delay, or with a release, that end comes before the errors have left the rate.
 fn follows_ended_outage(check: &Check<'_>, service: &Service, url: &str, rate: ErrorRate) -> bool {
     let tables = check.tables;
     let own = tables.newest_problem_record(&format!("{}:{url}", Rule::RouteErrors));
@@ -336,16 +335,16 @@ fn follows_ended_outage(check: &Check<'_>, service: &Service, url: &str, rate: E
         return false;
     }
     let of_service = tables.newest_problem_record(&format!("{}:{}", Rule::NoRunningTask, service.id));
-    let reported_since = check.observed.route_errors_since.get(&(rate.node, url.to_owned()));
-    let follows_release = |ended_at: Timestamp| {
-        let is_later = reported_since.is_some_and(|since| *since > ended_at + ROUTE_REPORT_LAG);
-        is_later && has_release_since(tables, &service.spec.name, ended_at)
+    let linger = if rate.is_ongoing {
+        ONGOING_ERRORS_LINGER
+    } else {
+        ERROR_RATE_LINGERS
     };
     own.into_iter()
         .chain(of_service)
         .filter(|record| record.problem.severity == Severity::Critical)
         .filter_map(|record| record.end)
-        .any(|end| check.now.since(end.at) < ERROR_RATE_LINGERS && !follows_release(end.at))
+        .any(|end| check.now.since(end.at) < linger)
 }
 
 fn with_details(advice: &str, service: &Service, url: &str) -> String {
@@ -367,6 +366,7 @@ fn explain_command(url: &str) -> String {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct ErrorRate {
     is_down: bool,
+    is_ongoing: bool,
     percent: u8,
     connect_fault: Option<ConnectFault>,
     node: NodeId,
@@ -383,6 +383,7 @@ fn highest_error_rate(check: &mut Check<'_>, url: &str) -> Option<ErrorRate> {
         for route in report.failing_routes.iter().filter(|route| route.url == url) {
             highest = highest.max(Some(ErrorRate {
                 is_down: route.is_down,
+                is_ongoing: route.is_ongoing,
                 percent: route.error_percent,
                 connect_fault: route.connect_fault,
                 node: node.id,

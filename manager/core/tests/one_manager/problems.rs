@@ -192,6 +192,7 @@ impl Swarm {
                 url: (*url).to_owned(),
                 error_percent: 100,
                 is_down: true,
+                is_ongoing: false,
                 connect_fault: None,
             });
         }
@@ -863,6 +864,7 @@ fn a_missing_report_resolves_nothing() {
             url: "http://a.example".to_owned(),
             error_percent: 50,
             is_down: false,
+            is_ongoing: false,
             connect_fault: None,
         }],
         ..HealthReport::default()

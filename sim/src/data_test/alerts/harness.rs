@@ -279,6 +279,7 @@ impl Harness {
             url: url.to_owned(),
             error_percent: 100,
             is_down: true,
+            is_ongoing: false,
             connect_fault: None,
         });
         self.reported.clear();

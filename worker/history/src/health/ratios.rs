@@ -174,6 +174,12 @@ impl<Subject: Ord + Clone> RatioMonitor<Subject> {
         false
     }
 
+    /// Returns whether the subject has had a failure so recently that it cannot have recovered.
+    pub(super) fn is_ongoing(&self, subject: &Subject) -> bool {
+        let samples = self.windows.get(subject).into_iter().flatten();
+        samples.take(RECOVERY_SAMPLES).any(|sample| sample.part > 0)
+    }
+
     /// Returns whether the monitor has seen too few samples to fill a window.
     fn is_warming_up(&self) -> bool {
         self.samples_seen < self.threshold.samples

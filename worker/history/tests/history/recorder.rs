@@ -202,7 +202,8 @@ fn a_failing_route_says_whether_its_task_refuses_connections() {
 fn a_route_needs_several_errors_and_a_restart_does_not_clear_it() {
     let mut host = TestHost::new();
     assert_eq!(host.run(2, |host| host.serve(1, 1)), HealthReport::default());
-    let failing = host.run(1, |host| host.serve(1, 1));
+    host.run(1, |host| host.serve(1, 1));
+    let failing = host.run(2, |_| ());
     assert_eq!(failing.failing_routes[0].error_percent, 100);
     host.restart_daemon();
     assert_eq!(host.run(5, |_| ()), failing);
@@ -305,6 +306,16 @@ fn errors_of_some_requests_are_cleared_once_their_pause_is_no_chance() {
         assert_eq!(failing.failing_routes.len(), 1);
         assert_eq!(host.run(2, |host| host.serve(6, 0)).failing_routes.len(), 1);
         assert_eq!(host.run(1, |host| host.serve(6, 0)).failing_routes, []);
+    }
+}
+
+#[test]
+fn errors_are_ongoing_for_two_samples() {
+    let mut host = TestHost::new();
+    host.run(1, |host| host.serve(5, 5));
+    for is_ongoing in [true, false] {
+        let report = host.run(1, |host| host.serve(0, 0));
+        assert_eq!(report.failing_routes[0].is_ongoing, is_ongoing);
     }
 }
 

@@ -284,6 +284,7 @@ fn a_repaired_outage_leaves_no_warning() {
         url: SITE.to_owned(),
         error_percent: 13,
         is_down: false,
+        is_ongoing: false,
         connect_fault: None,
     });
     // Only the node that has reported the outage can take that report back.

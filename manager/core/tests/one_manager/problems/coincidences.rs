@@ -24,6 +24,7 @@ fn report_rate(swarm: &mut Swarm) {
             url: SITE.to_owned(),
             error_percent: 30,
             is_down: false,
+            is_ongoing: false,
             connect_fault: None,
         }],
         ..HealthReport::default()
@@ -303,6 +304,7 @@ fn the_error_rate_that_a_removed_node_leaves_gets_no_message() {
             url: SITE.to_owned(),
             error_percent: 91,
             is_down: false,
+            is_ongoing: false,
             connect_fault: None,
         };
         swarm.host.input(Input::Health {

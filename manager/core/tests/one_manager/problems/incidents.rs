@@ -884,6 +884,7 @@ fn a_steady_error_rate_near_one_half_gives_one_message() {
             url: SITE.to_owned(),
             error_percent,
             is_down: false,
+            is_ongoing: false,
             connect_fault: None,
         });
         swarm.report(report);

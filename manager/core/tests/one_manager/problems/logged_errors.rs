@@ -189,6 +189,7 @@ fn no_node_is_suspected_if_the_tasks_on_others_fail_too() {
             url: SITE.to_owned(),
             error_percent: 40,
             is_down,
+            is_ongoing: false,
             connect_fault: None,
         });
         send(&mut swarm, of_manager);

@@ -88,6 +88,7 @@ fn a_few_earlier_errors_do_not_clear_a_release_of_an_outage() {
         url: SITE.to_owned(),
         error_percent: 8,
         is_down: false,
+        is_ongoing: false,
         connect_fault: None,
     };
     swarm.report(HealthReport {

@@ -128,6 +128,7 @@ fn a_release_that_breaks_its_site_is_reverted() {
             url: SITE.to_owned(),
             error_percent: 100,
             is_down: true,
+            is_ongoing: false,
             connect_fault: None,
         }],
         ..HealthReport::default()

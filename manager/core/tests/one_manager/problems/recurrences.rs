@@ -18,13 +18,14 @@ fn release(swarm: &mut Swarm, image: &str) {
     swarm.wait(10);
 }
 
-fn report_rate(swarm: &mut Swarm, error_percent: u8) {
+fn report_rate(swarm: &mut Swarm, error_percent: u8, is_ongoing: bool) {
     let mut report = HealthReport::default();
     report.failing_routes.push(FailingRoute {
         service: "shop_web".to_owned(),
         url: SITE.to_owned(),
         error_percent,
         is_down: false,
+        is_ongoing,
         connect_fault: None,
     });
     send(swarm, report);
@@ -33,7 +34,7 @@ fn report_rate(swarm: &mut Swarm, error_percent: u8) {
 /// Reports an outage as a node sees it: as a share of the recent requests, which grows.
 fn go_down(swarm: &mut Swarm) {
     for error_percent in [14, 31, 43] {
-        report_rate(swarm, error_percent);
+        report_rate(swarm, error_percent, true);
         swarm.wait(20);
     }
     swarm.fail_routes(&[SITE]);
@@ -77,14 +78,17 @@ fn a_release_is_news_even_after_the_errors_have_returned_once() {
 }
 
 #[test]
-fn new_errors_are_not_taken_for_those_of_the_outage_that_has_just_ended() {
-    let mut swarm = repaired_site();
-    release(&mut swarm, "web:partly-broken");
-    report_rate(&mut swarm, 30);
-    swarm.wait(310);
-    let records = swarm.announced();
-    assert_eq!(records.len(), 1, "{records:#?}");
-    assert!(records[0].problem.cause.contains("revision 4"), "{records:#?}");
+fn only_new_errors_count_just_after_an_outage_has_ended() {
+    for is_ongoing in [false, true] {
+        let mut swarm = repaired_site();
+        swarm.set_label("shoal.alert-delay", "30s").unwrap();
+        release(&mut swarm, "web:4");
+        report_rate(&mut swarm, 30, is_ongoing);
+        swarm.wait(120);
+        let records = swarm.announced();
+        assert_eq!(records.len(), usize::from(is_ongoing), "{records:#?}");
+        assert!(records.iter().all(|record| record.problem.cause.contains("revision 4")));
+    }
 }
 
 /// Fails the site for 200 s, during which its problem must stay announced.

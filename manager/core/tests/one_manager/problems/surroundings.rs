@@ -163,6 +163,7 @@ fn a_warning_about_errors_waits_despite_a_short_alert_delay() {
             url: SITE.to_owned(),
             error_percent: 9,
             is_down: false,
+            is_ongoing: false,
             connect_fault: None,
         }],
         ..HealthReport::default()
@@ -721,6 +722,7 @@ fn error_rate(error_percent: u8, is_down: bool) -> HealthReport {
             url: SITE.to_owned(),
             error_percent,
             is_down,
+            is_ongoing: false,
             connect_fault: None,
         }],
         ..HealthReport::default()
