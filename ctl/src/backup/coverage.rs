@@ -6,7 +6,6 @@ use shoal_client::Client;
 use shoal_console::error::Error;
 use shoal_console::escape;
 use shoal_console::streams::note;
-use shoal_syntax::reason::COMMAND_EXIT;
 
 use super::list::age;
 use super::{SWARM_PATH, fetch_status};
@@ -67,8 +66,7 @@ fn losses(slots: &[BackupStatus], unprotected: &[UnprotectedData]) -> Vec<String
     for (slot, _) in backups() {
         let has_failed = |activity: &str| {
             let last = slot.last.get(activity);
-            // The service's own command says nothing about the repository.
-            last.is_some_and(|last| last.failed && last.message != "cancelled" && !last.message.contains(COMMAND_EXIT))
+            last.is_some_and(|last| last.failed && last.message != "cancelled")
         };
         if let Some(activity) = ["check", "backup", "drill"].into_iter().find(|name| has_failed(name)) {
             lines.push(format!(
@@ -119,18 +117,6 @@ mod tests {
             lines[1],
             "possibly all data of db.1 (its last backup failed: remove the cause, and repeat it)"
         );
-    }
-
-    #[test]
-    fn a_failed_command_leaves_the_earlier_backups() {
-        let mut slot = BackupStatus {
-            backup: Some(RecoveryPoint::default()),
-            ..BackupStatus::default()
-        };
-        let backup = slot.last.entry("backup".to_owned()).or_default();
-        backup.failed = true;
-        backup.message = format!("node host1: {COMMAND_EXIT}1");
-        assert!(losses(&[slot], &[])[0].starts_with("the changes since"));
     }
 
     #[test]
