@@ -97,10 +97,14 @@ impl Check {
     }
 }
 
-/// Blocks.
+/// Returns the mount whose source was replaced last, if several were. Blocks.
 fn outdated_mount(mounts: &[MountPoint], root: &Path) -> Option<MountFault> {
-    let mut comparable = mounts.iter().filter(|mount| is_comparable_with_host(mount));
-    let mount = comparable.find(|mount| is_outdated_file(&in_container(mount, root), &mount.source))?;
+    let changed_at = |mount: &&MountPoint| fs::metadata(&mount.source).ok().map(|file| file.ctime());
+    let mount = mounts
+        .iter()
+        .filter(|mount| is_comparable_with_host(mount))
+        .filter(|mount| is_outdated_file(&in_container(mount, root), &mount.source))
+        .max_by_key(changed_at)?;
     Some(MountFault {
         target: mount.target.clone(),
         kind: MountFaultKind::Outdated,

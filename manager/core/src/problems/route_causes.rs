@@ -34,7 +34,7 @@ use super::server_changes::{
 };
 use super::sign_in::{sign_in_release, sign_in_suspicion};
 use super::site_logs::{logged_cause, rules_out_restart};
-use super::site_mounts::{is_effect_of, mount_cause};
+use super::site_mounts::{is_effect_of, mount_cause, outdated_file};
 use super::slots::Slots;
 use super::task_fixes::{for_slow_stop, restart_command};
 use super::wait_advice::{Activity, activity};
@@ -136,10 +136,7 @@ pub(super) fn likely_cause(
         }
         // The site's own release often is that of its neighbours too.
         if fault.is_none() && !has_rollback && was_just_rolled_back(check, service, since) {
-            let cause = "It has just been rolled back, and the error rate may still include earlier requests.";
-            let fix =
-                format!("{NOTHING_NEEDED} Otherwise check what the undone release did to the data, as in a migration.");
-            leads.push((cause.to_owned(), fix));
+            leads.push(after_rollback());
         } else if may_blame_change && !lacks_server && !has_rollback {
             leads.extend(change_nearby(tables, service, dependencies, since, onset));
         }
@@ -157,8 +154,15 @@ pub(super) fn likely_cause(
         }
         leads.extend(evidence.leads);
     }
+    leads.extend(outdated_file(check, service, &servers_in_stack(tables, service)));
     leads.extend(release);
     join(leads)
+}
+
+fn after_rollback() -> (String, String) {
+    let cause = "It has just been rolled back, and the error rate may still include earlier requests.";
+    let fix = format!("{NOTHING_NEEDED} Otherwise check what the undone release did to the data, as in a migration.");
+    (cause.to_owned(), fix)
 }
 
 /// Joins the causes, and the fixes.
@@ -217,7 +221,7 @@ impl Evidence {
             Activity::Busy if fault == Some(ProbeFault::Timeout) => leads.push(for_busy_site(service, url)),
             Activity::Stuck(..) | Activity::Busy | Activity::Unknown => {}
         }
-        let has_faulty_mount = lock.is_some() || mount_fault.is_some_and(|fault| fault != MountFaultKind::Outdated);
+        let has_faulty_mount = lock.is_some() || mount_fault.is_some();
         leads.extend(lock.map(|found| (found.cause, found.fix)));
         let repeats_mount_fault = mount_fault.is_some_and(|fault| is_effect_of(fault, error));
         if let Some(logged) = logged

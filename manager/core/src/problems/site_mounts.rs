@@ -3,6 +3,7 @@
 use shoal_proto::model::{LoggedError, MountFault, MountFaultKind, MountKind, Service};
 
 use super::check::Check;
+use super::site_logs::own_error;
 use super::task_fixes::{is_safe_to_paste, logs_command, restart_command};
 use super::waits::{Link, reported_tasks};
 use crate::names::{node_name, shell_word, task_name};
@@ -17,8 +18,7 @@ pub(super) struct MountCause {
 
 /// Returns whether the error in a log only follows from the mount's fault.
 pub(super) fn is_effect_of(fault: MountFaultKind, error: Option<LoggedError>) -> bool {
-    let is_failed_write =
-        fault != MountFaultKind::Outdated && matches!(error, Some(LoggedError::NoSpace | LoggedError::ReadOnlyFiles));
+    let is_failed_write = matches!(error, Some(LoggedError::NoSpace | LoggedError::ReadOnlyFiles));
     let is_own_error = matches!(
         (fault, error),
         (MountFaultKind::DeletedSocket, Some(LoggedError::ConnectionRefused))
@@ -29,9 +29,43 @@ pub(super) fn is_effect_of(fault: MountFaultKind, error: Option<LoggedError>) ->
 
 /// `servers` are services of the site's own stack, whose viewers may learn their state.
 pub(super) fn mount_cause(check: &Check<'_>, site: &Service, servers: &[&Service]) -> Option<MountCause> {
+    let has_unsaved_data = own_error(check, site) == Some(LoggedError::SaveFailed);
+    for (link, fault) in faults(check, site, servers) {
+        if fault.kind != MountFaultKind::Outdated
+            && let Some(mut found) = describe(check.tables, link, fault)
+        {
+            if has_unsaved_data && link.service.id != site.id {
+                found.fix = format!("{} {}", save_first(link.service), found.fix);
+            }
+            return Some(found);
+        }
+    }
+    None
+}
+
+/// Returns the cause and the fix if a task sees the old content of a mounted file. That is often harmless, so it only
+/// adds to other advice.
+pub(super) fn outdated_file(check: &Check<'_>, site: &Service, servers: &[&Service]) -> Option<(String, String)> {
+    let mut faults = faults(check, site, servers).into_iter();
+    let (link, fault) = faults.find(|(_, fault)| fault.kind == MountFaultKind::Outdated)?;
+    describe(check.tables, link, fault).map(|found| (found.cause, found.fix))
+}
+
+fn faults<'a>(check: &Check<'a>, site: &'a Service, servers: &[&'a Service]) -> Vec<(Link<'a>, &'a MountFault)> {
     let services = std::iter::once(site).chain(servers.iter().copied());
-    let mut links = services.flat_map(|service| reported_tasks(check.tables, check.observed, service));
-    links.find_map(|link| describe(check.tables, link, link.activity.mount_fault.as_ref()?))
+    let links = services.flat_map(|service| reported_tasks(check.tables, check.observed, service));
+    links
+        .filter_map(|link| Some((link, link.activity.mount_fault.as_ref()?)))
+        .collect()
+}
+
+/// Most repairs of a mount end with a restart.
+fn save_first(redis: &Service) -> String {
+    format!(
+        "A restart loses what Redis could not save. First copy its data out with `shoal service exec {} redis-cli --rdb \
+         - > dump.rdb`, and keep that file until Redis has its data back.",
+        redis.spec.name
+    )
 }
 
 fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<MountCause> {
@@ -111,7 +145,7 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<Mount
         MountFaultKind::Locked => ("has a file for whose lock the task waits", for_lock(&node)),
         MountFaultKind::Outdated => (
             "is a file that has since been replaced on the host, so the task still sees the old content",
-            format!("If it needs the new content, give it that with {restart}."),
+            format!("If the task needs the new content of that file, give it that with {restart}."),
         ),
         MountFaultKind::Unknown => return None,
     };

@@ -77,6 +77,12 @@ pub(super) fn failing_swarm(
 
 /// Sends one report of the failing site, and waits for the next to be due.
 pub(super) fn report_failure(swarm: &mut Swarm, logs: &[(&str, LoggedError)], mount_fault: Option<&MountFault>) {
+    let report = failure_report(swarm, logs, mount_fault);
+    send(swarm, report);
+    swarm.wait(5);
+}
+
+fn failure_report(swarm: &Swarm, logs: &[(&str, LoggedError)], mount_fault: Option<&MountFault>) -> HealthReport {
     let mut report = HealthReport::default();
     report.route_probes.push(ProbeFinding {
         url: SITE.to_owned(),
@@ -95,8 +101,7 @@ pub(super) fn report_failure(swarm: &mut Swarm, logs: &[(&str, LoggedError)], mo
             logged_error: Some(*error),
         });
     }
-    send(swarm, report);
-    swarm.wait(5);
+    report
 }
 
 #[test]
@@ -500,4 +505,34 @@ fn a_failed_query_explains_only_the_errors_that_can_follow_from_it() {
             "{problem:?}"
         );
     }
+}
+
+#[test]
+fn an_outdated_file_only_adds_to_the_other_advice() {
+    let logs = [("shop_web", LoggedError::Unknown)];
+    let fault = MountFault {
+        target: "/data".to_owned(),
+        kind: MountFaultKind::Outdated,
+    };
+    let usual = fail_with(&logs);
+    let problem = fail_after(|_| {}, &logs, Some(&fault));
+    assert!(problem.cause.starts_with(&usual.cause), "{problem:?}");
+    assert!(problem.cause.contains("the old content"), "{problem:?}");
+}
+
+#[test]
+fn the_data_that_redis_could_not_save_is_copied_before_any_restart() {
+    let mut swarm = failing_swarm(|_| {}, &[("shop_web", LoggedError::SaveFailed)], None);
+    let fault = MountFault {
+        target: "/data".to_owned(),
+        kind: MountFaultKind::Replaced,
+    };
+    let mut report = failure_report(&swarm, &[("shop_web", LoggedError::SaveFailed)], None);
+    let of_server = failure_report(&swarm, &[("shop_db", LoggedError::Unknown)], Some(&fault));
+    report.task_activity.extend(of_server.task_activity);
+    send(&mut swarm, report);
+    swarm.wait(310);
+    let problem = &swarm.announced()[0].problem;
+    let first_command = problem.fix.split('`').nth(1).unwrap();
+    assert!(first_command.contains("shop_db redis-cli --rdb"), "{problem:?}");
 }
