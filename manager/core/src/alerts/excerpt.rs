@@ -90,7 +90,7 @@ impl Excerpt {
     /// an access log would otherwise hide the errors. The last two lines always stay.
     pub fn push(&mut self, text: &str) {
         let text = without_controls(&without_colors(text));
-        let line = shorten(text.trim().to_owned(), EXCERPT_LINE_BYTES);
+        let line = shorten(without_url_passwords(text.trim()), EXCERPT_LINE_BYTES);
         // Python underlines the failing part of a line with carets.
         let is_filler = !line.contains(char::is_alphanumeric) || TRACEBACK_JOINTS.contains(&line.as_str());
         let is_library_source = self.follows_library_frame && text.starts_with("    ");
@@ -127,6 +127,26 @@ impl Excerpt {
         }
         if quoted.is_empty() { quoted } else { heading + &quoted }
     }
+}
+
+/// Masks the password of each URL, because many programs print their connection string if they cannot use it.
+fn without_url_passwords(line: &str) -> String {
+    let mut masked = String::new();
+    let mut rest = line;
+    while let Some((before, after)) = rest.split_once("://") {
+        masked += before;
+        masked += "://";
+        rest = after;
+        let authority = after.split([' ', '/']).next().unwrap_or_default();
+        if let Some((credentials, _)) = authority.rsplit_once('@')
+            && let Some((user, _)) = credentials.split_once(':')
+        {
+            masked += user;
+            masked += ":***";
+            rest = &after[credentials.len()..];
+        }
+    }
+    masked + rest
 }
 
 /// Returns whether a line of an access log in the Common Log Format has a status below 400.

@@ -163,6 +163,22 @@ fn only_the_frames_of_a_python_program_itself_are_quoted() {
 }
 
 #[test]
+fn the_password_of_a_url_is_not_quoted() {
+    for (line, quoted) in [
+        (
+            "bad dsn 'postgres://app:p@ss@db/shop'",
+            "bad dsn 'postgres://app:***@db/shop'",
+        ),
+        ("redis://:pw@one redis://:pw@two", "redis://:***@one redis://:***@two"),
+        ("http://api:80/users/ann@shop.test", "http://api:80/users/ann@shop.test"),
+    ] {
+        let mut excerpt = Excerpt::default();
+        excerpt.push(line);
+        assert_eq!(excerpt.lines(), [quoted]);
+    }
+}
+
+#[test]
 fn an_access_log_does_not_hide_the_errors() {
     let mut excerpt = Excerpt::default();
     for line in [
