@@ -200,6 +200,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "access denied for user",
             "wrongpass ",
             "noauth authentication",
+            "noauth hello must be called",
             "authenticationerror: authentication required",
             "called without any password configured",
             "no password supplied",
@@ -443,6 +444,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "[ssl: unsupported_protocol]",
             "alert protocol version",
             "alert handshake failure",
+            "tlsv1 unrecognized name",
             "dh key too small",
             "server does not support ssl",
         ],
@@ -540,7 +542,6 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         LoggedError::MissingCode,
         &[
             "no module named ",
-            "cannot import name '",
             "cannot find module '",
             "cannot find package '",
             "cannot load such file -- ",
@@ -867,6 +868,14 @@ mod tests {
             (
                 "Error: GET http://api.test/rates failed: 401 Unauthorized",
                 Some(LoggedError::ApiKey),
+            ),
+            (
+                "SSL_do_handshake() failed (SSL: error:0A000458:SSL routines::tlsv1 unrecognized name)",
+                Some(LoggedError::TlsHandshake),
+            ),
+            (
+                "ImportError: cannot import name 'pay' from partially initialized module",
+                None,
             ),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
             ("TypeError: fetch failed", Some(LoggedError::CallFailed)),

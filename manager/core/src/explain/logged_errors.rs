@@ -27,8 +27,9 @@ const FOR_PRIVILEGED_PORT: &str =
 const FOR_QUERY_TIMEOUT: &str = "make the query faster, as with an index, or raise statement_timeout";
 const FOR_SEQUENCE_EXHAUSTED: &str = "change that sequence and its column to bigint";
 const FOR_MISSING_CODE: &str = "add the missing module or library to the image, or check the mount that should have it";
-const FOR_API_KEY: &str = "get a valid key or token from that provider, and put it in the service's secret, with \
-    shoal secret update, or in its variable";
+const FOR_API_KEY: &str = "get a valid key or token from that provider, and put it in the service's secret, with shoal \
+    secret update, or in its variable; if the key is valid, check whether the URL now redirects to another host, to \
+    which clients send no key";
 const FOR_API_FORBIDDEN: &str = "at that server's provider, check the key's permissions, and that any list of allowed \
     addresses has the public address of each node";
 const FOR_API_QUOTA: &str = "raise the quota at that provider, or call it less often";
@@ -40,17 +41,17 @@ const FOR_DEADLOCK: &str =
     "stop the job or session that changes the same rows; then make both lock them in the same order";
 const FOR_TRANSACTION_IDS: &str =
     "end the oldest transactions, drop unused replication slots, and run VACUUM in the database that the log names";
-const FOR_CONNECTION_REFUSED: &str = "check the host and the port that it connects to, that the name resolves to the right address, and that the \
-    server runs; a server in another container must listen on 0.0.0.0; if it answers other machines, check the \
-    firewall, the addresses and the routes of the task's node; if it answers even that node, look there with nft list \
-    ruleset for a rule that redirects or rejects the containers' forwarded packets";
-const FOR_CONNECTION_RESET: &str = "repair the server that the failing page calls, or ask its provider; a firewall or a \
-    load balancer in front of it can also reset connections";
+const FOR_CONNECTION_REFUSED: &str = "check the host and the port that it connects to, that the name resolves to the \
+    right address, and that the server runs; a server in another container must listen on 0.0.0.0; if it answers other \
+    machines, check the firewall, the addresses and the routes of the task's node; if it answers even that node, look \
+    there with nft list ruleset for a rule that redirects or rejects the containers' forwarded packets";
+const FOR_CONNECTION_RESET: &str = "repair the server that the failing page calls, or ask its provider; a firewall or \
+    a load balancer in front of it can also reset connections";
 const FOR_CERTIFICATE_NAME: &str = "check the host name that the program calls, and its DNS record; if both are right, \
     have the server's owner add that name to its certificate";
 const FOR_LOGIN: &str = "make the password of the user that the log names match the database's, in the service's \
     settings or in a foreign server's user mapping; PostgreSQL and MySQL keep their first password until ALTER USER \
-    changes it, whatever their variables say";
+    changes it, whatever their variables say; if Redis has begun to require a password, give it to the program";
 const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the expiry for the user that the log names: \
     ALTER ROLE NAME VALID UNTIL 'infinity' in PostgreSQL, or ALTER USER with a new password in MySQL";
 const FOR_ACCESS_RULE: &str = "if the role may not log in, run ALTER ROLE NAME LOGIN; if the log names pg_hba.conf, \
@@ -82,38 +83,43 @@ const FOR_ENCODING: &str = "make the program, its data and its database's client
     LANG=C.UTF-8, and convert the file or the value that the log names";
 const FOR_EXCEPTION: &str = "read which line fails, and on which value; if the code has not changed, its input has, \
     so correct the variable, row, file or cached value, or adapt the code to the changed answer of an API";
-const FOR_TLS_HANDSHAKE: &str = "check that the program calls the server's port for TLS, and that the server still \
-    uses TLS there; otherwise update the side that offers only old versions or ciphers";
-const FOR_CLIENT_CERTIFICATE: &str = "get a client certificate that the server accepts, and give it to the program as a \
-    secret; or have the server's owner drop that demand";
+const FOR_TLS_HANDSHAKE: &str = "check that the program calls the server's port for TLS, that the server still uses \
+    TLS there, and that the program sends the server's name (SNI), which nginx does only with proxy_ssl_server_name \
+    on; otherwise update the side that offers only old versions or ciphers";
+const FOR_CLIENT_CERTIFICATE: &str = "get a client certificate that the server accepts, and give it to the program as \
+    a secret; or have the server's owner drop that demand";
 const FOR_CLOCK: &str = "correct the clock of the task's node or of that server, as with timedatectl set-ntp true; if \
     both are right, the certificate was installed before its first day, so return to the previous one";
-const FOR_READ_TIMEOUT: &str = "repair the server that the failing page calls, or look at its provider's status page; if it \
-    is only slow, raise the program's timeout; if only large answers fail, the network drops large packets, so test the \
-    path's MTU on the task's node, with tracepath and that server's address";
-const FOR_PRELOADED_LIBRARY: &str = "use an image that has that library, or correct shared_preload_libraries, which is in \
-    the service's command, in postgresql.conf, or after ALTER SYSTEM in postgresql.auto.conf";
-const FOR_DAMAGED_INDEX: &str = "rebuild the index that the log names with REINDEX INDEX in psql, which loses no data; then \
-    check the database's disk";
-const FOR_API_REFUSAL: &str = "look up the status in the log, and that provider's notices: 404 or 410 means a wrong URL or \
-    a retired API, 402 an unpaid account, and 400 or 422 a request that it no longer accepts; then correct the account, \
-    the URL or the request; also check that its name resolves to that server, and not to another, such as this swarm";
+const FOR_READ_TIMEOUT: &str = "repair the server that the failing page calls, or look at its provider's status page; \
+    if it is only slow, raise the program's timeout; if only large answers fail, the network drops large packets, so \
+    test the path's MTU on the task's node, with tracepath and that server's address";
+const FOR_PRELOADED_LIBRARY: &str = "use an image that has that library, or correct shared_preload_libraries, which is \
+    in the service's command, in postgresql.conf, or after ALTER SYSTEM in postgresql.auto.conf";
+const FOR_DAMAGED_INDEX: &str = "rebuild the index that the log names with REINDEX INDEX in psql, which loses no data; \
+    then check the database's disk";
+const FOR_API_REFUSAL: &str = "look up the status in the log, and that provider's notices: 404 or 410 means a wrong \
+    URL or a retired API, 402 an unpaid account, and 400 or 422 a request that it no longer accepts; then correct the \
+    account, the URL or the request; also check that its name resolves to that server, and not to another, such as \
+    this swarm";
 const FOR_REDIRECT_LOOP: &str = "check the scheme and the path of the URL that it calls; if they are right, have that \
     server's owner correct its redirect";
 const FOR_MAIL_REFUSED: &str = "do what the mail server's reply in the log demands: that may be STARTTLS or a login \
     in the program's mail settings, or a change of the sender's address, its domain or the account at that provider";
-const FOR_QUERY_MISMATCH: &str = "undo or complete the last change of the schema, so that the type, function, extension, \
-    view or constraint that the log names is as the program expects, or deploy the version that matches the database";
+const FOR_QUERY_MISMATCH: &str = "undo or complete the last change of the schema, so that the type, function, \
+    extension, view or constraint that the log names is as the program expects, or deploy the version that matches the \
+    database";
 const FOR_QUERY_ERROR: &str = "read that error; if the code has not changed, undo the last change of the database's \
     settings, schema or data that it concerns; restore a backup only if it says that files are damaged or missing";
 const FOR_MISSING_PARTITION: &str = "create the partition for the row that the database's log shows, with CREATE TABLE \
     ... PARTITION OF; then repair the job that should create partitions in advance";
 const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads or recovers its data; if it keeps \
     crashing, remove that cause; if it shuts down or waits as a standby, end that state or restart it";
-const FOR_DATABASE_LIMIT: &str = "make the query or the value smaller, or raise the setting that the database's log \
-    names, with ALTER SYSTEM and a restart of PostgreSQL; in Redis, it is proto-max-bulk-len or databases";
-const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of its \
-    data directory; then run BGSAVE in redis-cli, and do not restart Redis before that has succeeded";
+const FOR_DATABASE_LIMIT: &str = "if an index row is too large, drop that index, or replace it with a hash index; if \
+    the stack is too deep, correct the function or trigger that calls itself; otherwise make the query or the value \
+    smaller, or raise the setting that the database's log names, with ALTER SYSTEM and a restart of PostgreSQL; in \
+    Redis, it is proto-max-bulk-len or databases";
+const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of \
+    its data directory; then run BGSAVE in redis-cli, and do not restart Redis before that has succeeded";
 const FOR_MISSING_PEER: &str = "find the missing server with INFO replication or CLUSTER INFO in redis-cli, and \
     start it; if it runs, its log says why it cannot connect, as with an old masterauth; only if it is gone for \
     good, run CONFIG SET min-replicas-to-write 0 on a primary, or REPLICAOF NO ONE on a replica";
@@ -327,7 +333,8 @@ fn for_missing_variable(spec: &ServiceSpec) -> String {
 fn for_connection_limit(restart: &str) -> String {
     format!(
         "restart the client that holds the connections, as with {restart} if it is this one; in PostgreSQL, the column \
-         client_addr of pg_stat_activity shows it; then give the clients smaller pools, or raise the database's limit"
+         client_addr of pg_stat_activity shows it, and in Redis, CLIENT LIST does; \
+         then give the clients smaller pools, or raise the database's limit"
     )
 }
 

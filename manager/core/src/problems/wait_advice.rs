@@ -251,8 +251,8 @@ fn for_unreachable_address(host: &str) -> String {
     format!(
         "If other machines cannot reach it either, check that address, and start its server. Otherwise look on {host} \
          for a rule that drops the packets or rewrites their address (NAT), with `nft list ruleset`, in the tables that \
-         are not Shoal's. `ip rule` and `ip route` show whether they are diverted, and `ip neigh` shows a wrong ARP \
-         entry. Also check your provider's firewall."
+         are not Shoal's. `ip rule` and `ip route` show whether they are diverted, `ip neigh` shows a wrong ARP \
+         entry, and `tc -s qdisc` shows a link that is full or limited. Also check your provider's firewall."
     )
 }
 
