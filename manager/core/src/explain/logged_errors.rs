@@ -119,7 +119,8 @@ const FOR_DATABASE_LIMIT: &str = "if an index row is too large, drop that index,
     smaller, or raise the setting that the database's log names, with ALTER SYSTEM and a restart of PostgreSQL; in \
     Redis, it is proto-max-bulk-len or databases";
 const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of \
-    its data directory; then run BGSAVE in redis-cli, and do not restart Redis before that has succeeded";
+    its data directory; then run BGSAVE in redis-cli; a restart of Redis loses its data, unless that or an export has \
+    succeeded";
 const FOR_MISSING_PEER: &str = "find the missing server with INFO replication or CLUSTER INFO in redis-cli, and \
     start it; if it runs, its log says why it cannot connect, as with an old masterauth; only if it is gone for \
     good, run CONFIG SET min-replicas-to-write 0 on a primary, or REPLICAOF NO ONE on a replica";

@@ -3,7 +3,6 @@
 use shoal_proto::model::{LoggedError, MountFault, MountFaultKind, MountKind, Service};
 
 use super::check::Check;
-use super::site_logs::own_error;
 use super::task_fixes::{is_safe_to_paste, logs_command, restart_command};
 use super::waits::{Link, reported_tasks};
 use crate::names::{node_name, shell_word, task_name};
@@ -29,13 +28,12 @@ pub(super) fn is_effect_of(fault: MountFaultKind, error: Option<LoggedError>) ->
 
 /// `servers` are services of the site's own stack, whose viewers may learn their state.
 pub(super) fn mount_cause(check: &Check<'_>, site: &Service, servers: &[&Service]) -> Option<MountCause> {
-    let has_unsaved_data = own_error(check, site) == Some(LoggedError::SaveFailed);
     for (link, fault) in faults(check, site, servers) {
         if fault.kind != MountFaultKind::Outdated
             && let Some(mut found) = describe(check.tables, link, fault)
         {
-            if has_unsaved_data && link.service.id != site.id {
-                found.fix = format!("{} {}", save_first(link.service), found.fix);
+            if link.service.id != site.id && may_hold_last_copy(fault.kind) {
+                found.fix = format!("{} {}", export_first(link.service), found.fix);
             }
             return Some(found);
         }
@@ -59,12 +57,31 @@ fn faults<'a>(check: &Check<'a>, site: &'a Service, servers: &[&'a Service]) -> 
         .collect()
 }
 
-/// Most repairs of a mount end with a restart.
-fn save_first(redis: &Service) -> String {
+/// Returns whether the repair restarts a task that may have data which it cannot write to the host.
+fn may_hold_last_copy(fault: MountFaultKind) -> bool {
+    match fault {
+        MountFaultKind::ReadOnly
+        | MountFaultKind::Unavailable
+        | MountFaultKind::Replaced
+        | MountFaultKind::Unmounted
+        | MountFaultKind::Removed => true,
+        MountFaultKind::Full
+        | MountFaultKind::NoInodes
+        | MountFaultKind::DeletedSocket
+        | MountFaultKind::Immutable
+        | MountFaultKind::Locked
+        | MountFaultKind::Outdated
+        | MountFaultKind::Unknown => false,
+    }
+}
+
+/// Gives no command, because the server's program and its password are unknown.
+fn export_first(server: &Service) -> String {
     format!(
-        "A restart loses what Redis could not save. First copy its data out with `shoal service exec {} redis-cli --rdb \
-         - > dump.rdb`, and keep that file until Redis has its data back.",
-        redis.spec.name
+        "A restart loses the data that {} has only in memory or in deleted files. First export it from the running \
+         task, as with redis-cli --rdb, and stop here if that fails. Redis reads such a dump.rdb at its start, if it is \
+         in the host's directory and appendonly is off.",
+        server.spec.name
     )
 }
 

@@ -77,12 +77,6 @@ pub(super) fn failing_swarm(
 
 /// Sends one report of the failing site, and waits for the next to be due.
 pub(super) fn report_failure(swarm: &mut Swarm, logs: &[(&str, LoggedError)], mount_fault: Option<&MountFault>) {
-    let report = failure_report(swarm, logs, mount_fault);
-    send(swarm, report);
-    swarm.wait(5);
-}
-
-fn failure_report(swarm: &Swarm, logs: &[(&str, LoggedError)], mount_fault: Option<&MountFault>) -> HealthReport {
     let mut report = HealthReport::default();
     report.route_probes.push(ProbeFinding {
         url: SITE.to_owned(),
@@ -101,7 +95,8 @@ fn failure_report(swarm: &Swarm, logs: &[(&str, LoggedError)], mount_fault: Opti
             logged_error: Some(*error),
         });
     }
-    report
+    send(swarm, report);
+    swarm.wait(5);
 }
 
 #[test]
@@ -521,18 +516,14 @@ fn an_outdated_file_only_adds_to_the_other_advice() {
 }
 
 #[test]
-fn the_data_that_redis_could_not_save_is_copied_before_any_restart() {
-    let mut swarm = failing_swarm(|_| {}, &[("shop_web", LoggedError::SaveFailed)], None);
+fn a_server_s_data_is_exported_before_it_gets_its_new_directory() {
     let fault = MountFault {
         target: "/data".to_owned(),
         kind: MountFaultKind::Replaced,
     };
-    let mut report = failure_report(&swarm, &[("shop_web", LoggedError::SaveFailed)], None);
-    let of_server = failure_report(&swarm, &[("shop_db", LoggedError::Unknown)], Some(&fault));
-    report.task_activity.extend(of_server.task_activity);
-    send(&mut swarm, report);
-    swarm.wait(310);
-    let problem = &swarm.announced()[0].problem;
-    let first_command = problem.fix.split('`').nth(1).unwrap();
-    assert!(first_command.contains("shop_db redis-cli --rdb"), "{problem:?}");
+    for (service, is_server) in [("shop_db", true), ("shop_web", false)] {
+        let problem = fail_after(|_| {}, &[(service, LoggedError::Unknown)], Some(&fault));
+        let (before_command, _) = problem.fix.split_once('`').unwrap();
+        assert_eq!(before_command.contains("First export it"), is_server, "{problem:?}");
+    }
 }
