@@ -181,7 +181,7 @@ pub use shoal_syntax::label::{
 pub use shoal_syntax::problem::{ChannelKind, ProblemState, Rule, Severity, SubjectKind};
 pub use shoal_syntax::reason::{ErrorCode, TaskReason, UpdateReason};
 pub use task::{NetworkAttachment, PortStatus, Task, TaskExit, TaskState, TaskStatus};
-pub use task_activity::{MainClient, MountFault, MountFaultKind, PeerWait, TaskActivity, TaskLoad};
+pub use task_activity::{MainClient, MountFault, MountFaultKind, PeerWait, TaskActivity, TaskLoad, UserCommand};
 pub use traffic_split::{BURST_REQUESTS_MAX, RequestOutcome, Side, TrafficSplit};
 pub use traffic_stats::{EndpointState, TaskEndpoint, TaskTraffic};
 pub use tunnel::{TunnelKey, TunnelKeyError};

@@ -1,12 +1,15 @@
 //! Samples what the tasks of a failing site are doing: their CPU use, the servers for which they wait, the errors that
-//! they log, and the state of their mounts. The leader selects the tasks, and no timer runs while it selects none.
+//! they log, the state of their mounts, and when users have run commands in them. The leader selects the tasks, and no
+//! timer runs while it selects none.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use shoal_engine::{ContainerUsage, Engine, RunState};
 use shoal_network::WaitObserver;
-use shoal_proto::model::{AssignmentSet, LoggedError, PeerWait, TaskActivity, TaskId, TaskLoad, TaskState};
+use shoal_proto::model::{
+    AssignmentSet, LoggedError, PeerWait, TaskActivity, TaskId, TaskLoad, TaskState, UserCommand,
+};
 use shoal_spawn::spawn_blocking;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -77,6 +80,7 @@ async fn sample(
             let task = task_of(container.record.key);
             let mut window = previous.remove(&task).unwrap_or_default();
             window.observe(container);
+            window.user_commands = engine.execs().user_commands(&container.record.id);
             if let Ok(view) = engine.inspect(&container.record.id)
                 && let RunState::Running { pid, .. } = view.state
             {
@@ -98,6 +102,7 @@ struct Window {
     logged_error: Option<LoggedError>,
     log_read_at: Option<Instant>,
     mounts: MountWatch,
+    user_commands: Vec<UserCommand>,
 }
 
 struct Sample {
@@ -152,6 +157,7 @@ impl Window {
             logged_since: self.logged_error.and_then(|error| self.errors.first_logged(error)),
             mount_fault: self.mounts.fault().cloned(),
             main_client: self.observer.main_client(),
+            user_commands: self.user_commands.clone(),
         })
     }
 

@@ -100,6 +100,9 @@ impl ContainerBackend for Containers {
                 .await
                 .map_err(container_error)?;
         }
+        if !has_started {
+            containers.execs().note_user_command(&exec);
+        }
         match containers.execs().start(id, request.detach).await {
             Ok(None) => Ok(ExecStarted::Detached),
             Ok(Some(streams)) => Ok(ExecStarted::Attached(exec_streams(streams))),

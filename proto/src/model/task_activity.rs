@@ -23,6 +23,22 @@ pub struct TaskActivity {
     pub mount_fault: Option<MountFault>,
     #[serde(default)]
     pub main_client: Option<MainClient>,
+    /// The latest commands that users have run in the task, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub user_commands: Vec<UserCommand>,
+}
+
+/// The times of an exec. Its command line may hold secrets, and stays in the node's audit log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct UserCommand {
+    pub started_at: Timestamp,
+    /// `None` while it runs.
+    pub ended_at: Option<Timestamp>,
+}
+
+impl UserCommand {
+    /// The most that are reported for one task. They outlast the commands with which a user looks into a failure.
+    pub const REPORTED_MAX: usize = 16;
 }
 
 /// The client that has most of a task's incoming connections, if those are many.

@@ -15,6 +15,7 @@ use std::{fmt, io};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rand::RngExt;
+use shoal_proto::model::UserCommand;
 use shoal_runtime::client::{ExecHandle, Keeper, KeeperError, Stdio};
 use shoal_runtime::failure::Failure;
 use shoal_runtime::signal::Signal;
@@ -27,10 +28,11 @@ use tokio::sync::watch;
 
 use crate::base::Base;
 use crate::containers::Containers;
+use crate::events::now;
 use crate::exec_output::UntilExit;
 use crate::history::History;
 use crate::keeper::runtime_id;
-use crate::limits::EXEC_HISTORY;
+use crate::limits::{EXEC_HISTORY, USER_EXEC_HISTORY};
 use crate::plan::all_capabilities;
 use crate::ps::list_processes;
 use crate::threads::{Threads, Work};
@@ -118,6 +120,8 @@ struct ExecTable {
     execs: History<Exec>,
     /// Exit codes that arrived before the keeper's reply to the start, by the keeper's ID of the exec.
     early_exits: History<i32>,
+    /// The execs of users, each with its container. Health checks would soon displace them from `execs`.
+    user_commands: History<(String, UserCommand)>,
 }
 
 #[derive(Debug)]
@@ -144,6 +148,7 @@ impl Execs {
         let table = ExecTable {
             execs,
             early_exits: History::new(EXEC_HISTORY, |_| false),
+            user_commands: History::new(USER_EXEC_HISTORY, |_| false),
         };
         Self {
             table: Mutex::new(table),
@@ -179,6 +184,29 @@ impl Execs {
         self.lock().execs.insert(id.clone(), exec);
         self.containers.publish_for(&view.record, &action, exec_attributes(&id));
         Ok(id)
+    }
+
+    /// Remembers that a user is about to start the exec, because its command may change what the container does.
+    pub fn note_user_command(&self, exec: &ExecView) {
+        let command = UserCommand {
+            started_at: now(),
+            ended_at: None,
+        };
+        let entry = (exec.container.clone(), command);
+        self.lock().user_commands.insert(exec.id.clone(), entry);
+    }
+
+    /// Returns the latest commands of users in a container, the oldest first.
+    #[must_use]
+    pub fn user_commands(&self, container: &str) -> Vec<UserCommand> {
+        let table = self.lock();
+        let entries = table.user_commands.iter().map(|(_, entry)| entry);
+        let mut commands: Vec<UserCommand> = entries
+            .filter(|(owner, _)| owner == container)
+            .map(|(_, command)| *command)
+            .collect();
+        commands.sort_unstable();
+        commands.split_off(commands.len().saturating_sub(UserCommand::REPORTED_MAX))
     }
 
     /// Starts an exec and returns its streams, or `None` if `detach` is set. If the command cannot be run, this fails
@@ -415,8 +443,12 @@ impl Execs {
     }
 
     fn finish_exec(&self, id: &str, code: i32) {
+        let mut table = self.lock();
+        if let Some((_, command)) = table.user_commands.get_mut(id) {
+            command.ended_at.get_or_insert_with(now);
+        }
         // Make the exec the newest in the history, so that it is not dropped before the client has read its exit code.
-        if let Some(exec) = self.lock().execs.renew(id) {
+        if let Some(exec) = table.execs.renew(id) {
             exec.view.running = false;
             exec.view.exit_code.get_or_insert(code);
             exec.exited.send_replace(true);

@@ -59,6 +59,8 @@ pub(crate) const PORTS_MAX: usize = 4096;
 pub(crate) const EVENT_HISTORY: usize = 1024;
 /// Execs that are kept besides the running ones; the oldest is dropped first. Clients read the result right after the exit.
 pub(crate) const EXEC_HISTORY: usize = 1024;
+/// The execs of users whose times are kept. Only those of the minutes before a failure matter.
+pub(crate) const USER_EXEC_HISTORY: usize = 256;
 /// Health check results kept per container, as in Docker.
 pub(crate) const HEALTH_RESULTS_KEPT: usize = 5;
 /// Bytes kept from each output stream of a health check, as in Docker.

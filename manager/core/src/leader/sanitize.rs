@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_proto::model::{
     AttachmentId, AttachmentSpec, HealthReport, NodeDescription, NodeId, PathFaults, ResourceReservations, Task,
-    TaskStatus, Timestamp, Workload,
+    TaskStatus, Timestamp, UserCommand, Workload,
 };
 
 use crate::limits::{
@@ -139,6 +139,7 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
     }
     report.task_activity.truncate(HEALTH_ENTRIES_MAX);
     for activity in &mut report.task_activity {
+        activity.user_commands.truncate(UserCommand::REPORTED_MAX);
         if let Some(fault) = &mut activity.mount_fault {
             truncate_text(&mut fault.target);
         }

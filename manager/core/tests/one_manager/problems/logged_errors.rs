@@ -86,6 +86,7 @@ pub(super) fn report_failure(swarm: &mut Swarm, logs: &[(&str, LoggedError)], mo
     });
     for (name, error) in logs.iter().filter(|(name, _)| observed(swarm).contains(name)) {
         report.task_activity.push(TaskActivity {
+            user_commands: Vec::new(),
             logged_since: None,
             mount_fault: mount_fault.cloned(),
             main_client: None,
@@ -163,6 +164,7 @@ fn no_node_is_suspected_if_the_tasks_on_others_fail_too() {
         let report = |swarm: &Swarm, node, logged_error| {
             let task = swarm.host.plane.tables().node_tasks(node).next().unwrap();
             let activity = TaskActivity {
+                user_commands: Vec::new(),
                 logged_since: None,
                 mount_fault: None,
                 main_client: None,

@@ -91,6 +91,7 @@ fn fail_and_log(
         });
         for (name, load, wait) in services.iter().filter(|(name, ..)| observed(swarm).contains(name)) {
             report.task_activity.push(TaskActivity {
+                user_commands: Vec::new(),
                 logged_since: None,
                 mount_fault: None,
                 main_client: None,
@@ -279,6 +280,7 @@ fn the_client_that_has_used_up_the_connections_is_the_one_to_restart() {
         });
         for name in observed(&swarm) {
             report.task_activity.push(TaskActivity {
+                user_commands: Vec::new(),
                 task: task(&swarm, name).id,
                 load: TaskLoad::Idle,
                 wait: None,
