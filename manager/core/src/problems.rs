@@ -53,6 +53,7 @@ mod task_fixes;
 mod task_tls;
 mod tracker;
 mod undo;
+mod user_commands;
 mod views;
 mod wait_advice;
 mod waits;

@@ -46,6 +46,13 @@ pub(crate) const DOMAIN_LOOKUP_PERIOD: Duration = Duration::from_secs(30);
 /// How long after a route's last error a node may still report its errors as ongoing. That is three of its samples.
 pub(crate) const ONGOING_ERRORS_LINGER: Duration = Duration::from_secs(45);
 
+/// A user's command in a task is a suspect if a route's errors are reported within this time after its end. A probe
+/// takes a minute to notice them.
+pub(crate) const COMMAND_SUSPECTED: Duration = Duration::from_secs(90);
+
+/// A command that began longer ago, such as a forgotten shell, is no suspect.
+pub(crate) const SESSION_SUSPECTED: Duration = Duration::from_hours(1);
+
 /// How long errors stay in a route's rate after their cause has ended. The nodes report those of the last three minutes.
 pub(crate) const ERROR_RATE_LINGERS: Duration = Duration::from_mins(4);
 

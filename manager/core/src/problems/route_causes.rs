@@ -37,6 +37,7 @@ use super::site_logs::{logged_cause, rules_out_restart};
 use super::site_mounts::{is_effect_of, mount_cause, outdated_file};
 use super::slots::Slots;
 use super::task_fixes::{for_slow_stop, restart_command};
+use super::user_commands::command_before;
 use super::wait_advice::{Activity, activity};
 use super::workloads::has_raised_limit;
 use crate::alerts::causes;
@@ -147,7 +148,7 @@ pub(super) fn likely_cause(
         }
         // A release often moves its tasks too.
         if leads.is_empty() {
-            leads.extend(lesser_suspect(check, service, dependencies, fault, onset, &evidence));
+            leads.extend(change_or_command(check, service, dependencies, fault, onset, &evidence));
         }
         if evidence.leads.is_empty() {
             add_guesses(&mut leads, tables, service, url, dependencies, fault);
@@ -178,6 +179,8 @@ struct Evidence {
     /// The causes and their fixes.
     leads: Vec<(String, String)>,
     rules_out_restart: bool,
+    /// Nothing points to a host or to a server outside the stack.
+    may_follow_command: bool,
     /// The known error in the logs.
     error: Option<LoggedError>,
     /// The server at which that error arises.
@@ -231,11 +234,43 @@ impl Evidence {
         }
         Self {
             leads,
+            may_follow_command: !has_faulty_mount && error.is_none_or(may_follow_command),
             rules_out_restart: has_faulty_mount || error.is_some_and(rules_out_restart),
             error,
             faulty_server,
         }
     }
+}
+
+/// Returns whether a command in the site's task, or in that of one of its servers, commonly causes the error.
+fn may_follow_command(error: LoggedError) -> bool {
+    error.is_of_database()
+        || matches!(
+            error,
+            LoggedError::Exception
+                | LoggedError::InvalidJson
+                | LoggedError::MissingCode
+                | LoggedError::MissingFile
+                | LoggedError::FilePermission
+                | LoggedError::ConnectionRefused
+                | LoggedError::ClosedConnection
+        )
+}
+
+/// Shoal does not know what a command has done, so any change that it has stored is the better suspect.
+fn change_or_command(
+    check: &Check<'_>,
+    service: &Service,
+    dependencies: &Dependencies<'_>,
+    fault: Option<ProbeFault>,
+    onset: Timestamp,
+    evidence: &Evidence,
+) -> Option<(String, String)> {
+    let change = lesser_suspect(check, service, dependencies, fault, onset, evidence);
+    if change.is_none() && evidence.may_follow_command {
+        return command_before(check, service, onset);
+    }
+    change
 }
 
 /// Returns a recent change that is blamed only if no release is.

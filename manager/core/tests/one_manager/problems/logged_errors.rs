@@ -3,6 +3,7 @@
 use shoal_proto::model::{
     ControlRequest, FailingRoute, HealthReport, LoggedError, MountFault, MountFaultKind, NetworkSpec, ProbeFault,
     ProbeFinding, Problem, ServiceMode, TaskActivity, TaskExit, TaskLoad, TaskState, TaskStatus, Timestamp, Ulimit,
+    UserCommand,
 };
 
 use super::advice::probed;
@@ -77,6 +78,12 @@ pub(super) fn failing_swarm(
 
 /// Sends one report of the failing site, and waits for the next to be due.
 pub(super) fn report_failure(swarm: &mut Swarm, logs: &[(&str, LoggedError)], mount_fault: Option<&MountFault>) {
+    let report = failure_report(swarm, logs, mount_fault);
+    send(swarm, report);
+    swarm.wait(5);
+}
+
+fn failure_report(swarm: &Swarm, logs: &[(&str, LoggedError)], mount_fault: Option<&MountFault>) -> HealthReport {
     let mut report = HealthReport::default();
     report.route_probes.push(ProbeFinding {
         url: SITE.to_owned(),
@@ -96,8 +103,7 @@ pub(super) fn report_failure(swarm: &mut Swarm, logs: &[(&str, LoggedError)], mo
             logged_error: Some(*error),
         });
     }
-    send(swarm, report);
-    swarm.wait(5);
+    report
 }
 
 #[test]
@@ -527,5 +533,37 @@ fn a_server_s_data_is_exported_before_it_gets_its_new_directory() {
         let problem = fail_after(|_| {}, &[(service, LoggedError::Unknown)], Some(&fault));
         let (before_command, _) = problem.fix.split_once('`').unwrap();
         assert_eq!(before_command.contains("First export it"), is_server, "{problem:?}");
+    }
+}
+
+#[test]
+fn a_user_s_command_is_a_suspect_only_if_it_ran_just_before_a_fitting_error() {
+    // The times are in seconds after the first report of the failure.
+    for (started, ended, error, is_named) in [
+        (-20, Some(-19), LoggedError::Schema, true),
+        (-600, None, LoggedError::Unknown, true),
+        (-600, Some(-599), LoggedError::Schema, false),
+        (-7200, None, LoggedError::Schema, false),
+        (20, Some(21), LoggedError::Schema, false),
+        (-20, Some(-19), LoggedError::ApiKey, false),
+    ] {
+        let logs = [("shop_db", LoggedError::Unknown), ("shop_web", error)];
+        let mut swarm = failing_swarm(|_| {}, &logs, None);
+        let onset = swarm.announced()[0].problem.since;
+        let at = |seconds: i64| Timestamp(onset.0 + seconds * 1_000_000_000);
+        let mut report = failure_report(&swarm, &logs, None);
+        report.task_activity[0].user_commands.push(UserCommand {
+            started_at: at(started),
+            ended_at: ended.map(at),
+        });
+        send(&mut swarm, report);
+        swarm.wait(310);
+        let problem = &swarm.announced()[0].problem;
+        assert_eq!(
+            problem.cause.contains("a command in task shop_db.1"),
+            is_named,
+            "{problem:?}"
+        );
+        assert_eq!(problem.fix.starts_with("`shoal audit "), is_named, "{problem:?}");
     }
 }
