@@ -8,7 +8,7 @@ use shoal_proto::model::{
 use shoal_syntax::colors::without_colors;
 
 use super::message::{shorten, without_controls};
-use crate::limits::{EXCERPT_LEAD, EXCERPT_LINE_BYTES, EXCERPT_LINES, EXCERPT_LINES_READ};
+use crate::limits::{EXCERPT_LEAD, EXCERPT_LINE_BYTES, EXCERPT_LINES, EXCERPT_LINES_READ, EXCERPT_LONG_LINE};
 use crate::names::task_name;
 use crate::predicates::{has_failed, is_live};
 use crate::store::Tables;
@@ -99,7 +99,7 @@ impl Excerpt {
         if is_filler || is_in_library || is_successful_request(&text) {
             return;
         }
-        self.lines.retain(|earlier| *earlier != line);
+        self.lines.retain(|earlier| !is_repeated_by(earlier, &line));
         if self.lines.len() == EXCERPT_LINES {
             let mut older = self.lines[..EXCERPT_LINES - 1].iter();
             let dropped = older.position(|line| !tells_of_error(line)).unwrap_or(0);
@@ -127,6 +127,17 @@ impl Excerpt {
         }
         if quoted.is_empty() { quoted } else { heading + &quoted }
     }
+}
+
+/// The lines of one error differ in their times, addresses and counters, and so in the place at which they are cut.
+fn is_repeated_by(earlier: &str, line: &str) -> bool {
+    if line.len() < EXCERPT_LONG_LINE || earlier.len() < EXCERPT_LONG_LINE || !tells_of_error(line) {
+        return earlier == line;
+    }
+    let words = |line: &str| line.trim_end_matches('.').replace(char::is_numeric, "");
+    let earlier = words(earlier);
+    let line = words(line);
+    earlier.starts_with(&line) || line.starts_with(&earlier)
 }
 
 /// Masks the password of each URL, because many programs print their connection string if they cannot use it.

@@ -86,8 +86,12 @@ pub(crate) const EXCERPT_LINES: usize = 5;
 /// and one traceback can have 50.
 pub(crate) const EXCERPT_LINES_READ: u64 = 200;
 
-/// The length of each quoted line.
-pub(crate) const EXCERPT_LINE_BYTES: usize = 240;
+/// Error lines of this many bytes are quoted once if only their digits differ. In a shorter one, those may be all that
+/// it says.
+pub(crate) const EXCERPT_LONG_LINE: usize = 80;
+
+/// The length of each quoted line. An error of nginx names its upstream server near the end.
+pub(crate) const EXCERPT_LINE_BYTES: usize = 360;
 
 /// A failure or a log line that precedes a problem by more than this has nothing to do with it.
 pub(crate) const EXCERPT_LEAD: Duration = Duration::from_mins(5);

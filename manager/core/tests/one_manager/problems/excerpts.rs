@@ -179,6 +179,28 @@ fn the_password_of_a_url_is_not_quoted() {
 }
 
 #[test]
+fn an_error_is_quoted_once_although_its_times_and_clients_differ() {
+    let line = |request: u32, error: &str| {
+        format!(
+            "2027/01/08 22:04:{request} [error] 2#2: *{request} connect() failed ({error}) while connecting to \
+             upstream, client: 10.255.0.{request}, server: shop.test"
+        )
+    };
+    let mut excerpt = Excerpt::default();
+    for (request, error) in [
+        (10, "No route to host"),
+        (11, "Connection refused"),
+        (12, "Connection refused"),
+    ] {
+        excerpt.push(&line(request, error));
+    }
+    assert_eq!(
+        excerpt.lines(),
+        [line(10, "No route to host"), line(12, "Connection refused")]
+    );
+}
+
+#[test]
 fn an_access_log_does_not_hide_the_errors() {
     let mut excerpt = Excerpt::default();
     for line in [
