@@ -211,7 +211,8 @@ impl Evidence {
         let is_waiting = matches!(activity, Activity::Waiting(..));
         let hangs = fault == Some(ProbeFault::Timeout);
         logged.take_if(|logged| {
-            (is_waiting && logged.error == LoggedError::ReadTimeout) || (hangs && logged.error.is_vague())
+            let repeats_wait = matches!(logged.error, LoggedError::ReadTimeout | LoggedError::Unreachable);
+            (is_waiting && repeats_wait) || (hangs && logged.error.is_vague())
         });
         let error = logged.as_ref().map(|logged| logged.error);
         let faulty_server = logged.as_ref().and_then(|logged| logged.faulty_server);
