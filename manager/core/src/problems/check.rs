@@ -248,7 +248,7 @@ pub(super) struct Finding {
     /// Only earlier exits count: the tasks run steadily again, or the job has been updated since. That keeps a problem
     /// open, but is no news.
     pub(super) is_over: bool,
-    /// The known error that the tasks behind a failing route log.
+    /// The known error that the tasks behind a route log, if its requests still fail.
     pub(super) logged_error: Option<LoggedError>,
 }
 

@@ -220,6 +220,7 @@ impl Entry {
         if self.cleared.is_some() || written.problem.caused_by.is_some() || self.finding.cause.is_some() {
             return None;
         }
+        self.finding.logged_error?;
         self.recurrence.end_of_earlier_incident()
     }
 
@@ -302,6 +303,9 @@ impl Entry {
         };
         let loses_cause = old.caused_by.is_some() && caused_by.is_none();
         if self.finding.is_over && (self.has_new_rule() || loses_cause) {
+            return None;
+        }
+        if is_new_incident && !self.recurrence.is_steady(now) {
             return None;
         }
         if self.has_new_rule() || is_new_incident {

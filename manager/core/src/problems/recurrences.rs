@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{LoggedError, ProblemEnd};
+use shoal_proto::model::{LoggedError, ProblemEnd, Timestamp};
+
+use crate::limits::ROUTE_DOWN_DELAY;
 
 /// What has happened to a problem since its record was written.
 #[derive(Debug, Default)]
@@ -16,6 +18,8 @@ pub(super) struct Recurrence {
     interruption: Option<ProblemEnd>,
     /// The last error that the site has logged since that return.
     later_error: Option<LoggedError>,
+    /// When it began to log that one.
+    later_error_since: Timestamp,
 }
 
 impl Recurrence {
@@ -25,12 +29,19 @@ impl Recurrence {
         self.later_error = None;
     }
 
-    pub(super) fn add_error(&mut self, error: LoggedError) {
-        if self.interruption.is_some() {
-            self.later_error = Some(error);
-        } else {
+    pub(super) fn add_error(&mut self, error: LoggedError, now: Timestamp) {
+        if self.interruption.is_none() {
             self.announced_errors.insert(error);
+        } else if self.later_error != Some(error) {
+            self.later_error = Some(error);
+            self.later_error_since = now;
         }
+    }
+
+    /// Returns whether the later error has outlasted a restart, with which a user may have tried to repair the site.
+    /// The swarm's alert delay does not shorten that time.
+    pub(super) fn is_steady(&self, now: Timestamp) -> bool {
+        now.since(self.later_error_since) >= ROUTE_DOWN_DELAY
     }
 
     /// Returns the end of the recorded incident, if the present errors are another one.

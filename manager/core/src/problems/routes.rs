@@ -138,16 +138,16 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     }
     // A release that has broken the site's own label is no fault of the sign-in service.
     let is_sign_in_failing = fault == Some(ProbeFault::NoSignInService) && repair(finding).is_none();
-    if (lacks_sign_in || is_sign_in_failing)
-        && let Some(auth) = sign_in_of(tables, service, url)
-    {
-        finding.shared = named_service(tables, &service.spec, &auth.service).map(|other| SharedCause::SignIn(other.id));
+    if lacks_sign_in || is_sign_in_failing {
+        relate_to_sign_in(tables, finding, service, url);
     }
     let is_refused = matches!(fault, Some(ProbeFault::Status(400..=499)));
     if !has_own_cause && !lacks_sign_in && !is_refused {
         relate_to_nodes(tables, observed, finding, service, &dependencies, since);
     }
-    finding.logged_error = logged_error;
+    if fault.is_some() || error_rate.is_some_and(|rate| rate.is_ongoing) {
+        finding.logged_error = logged_error;
+    }
     relate_to_database(tables, finding, service, logged_error);
     // A site with several names gives one message.
     finding.suspects.extend(route_suspects(tables, service));
@@ -162,6 +162,12 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         finding.problem.severity = Severity::Critical;
     } else if may_escalate && error_rate.is_some_and(|rate| rate.percent >= ROUTE_DOWN_PERCENT) {
         finding.problem.severity = Severity::Critical;
+    }
+}
+
+fn relate_to_sign_in(tables: &Tables, finding: &mut Finding, service: &Service, url: &str) {
+    if let Some(auth) = sign_in_of(tables, service, url) {
+        finding.shared = named_service(tables, &service.spec, &auth.service).map(|other| SharedCause::SignIn(other.id));
     }
 }
 

@@ -241,7 +241,7 @@ impl Tracker {
             }
         }
         if let Some(error) = finding.logged_error {
-            entry.recurrence.add_error(error);
+            entry.recurrence.add_error(error, now);
         }
         if finding.cause.is_none()
             && let Some(earlier) = &entry.finding.cause

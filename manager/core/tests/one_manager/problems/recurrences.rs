@@ -137,3 +137,21 @@ fn the_repair_of_the_first_error_is_not_blamed_for_the_second() {
         assert!(!problem.fix.contains("rollback"), "{problem:?}");
     }
 }
+
+#[test]
+fn the_errors_of_a_restart_that_repairs_the_site_give_no_new_message() {
+    let mut swarm = failing_swarm(|_| {}, &[("shop_web", LoggedError::AccessRule)], None);
+    swarm.set_label("shoal.alert-delay", "30s").unwrap();
+    send(&mut swarm, HealthReport::default());
+    swarm.report(HealthReport::default());
+    swarm.wait(20);
+    for _ in 0..12 {
+        report_failure(&mut swarm, &[("shop_web", LoggedError::ConnectionRefused)], None);
+    }
+    recover(&mut swarm);
+    recover(&mut swarm);
+    // The short delay also records that the swarm would not survive the loss of a node.
+    let mut recorded = swarm.recorded();
+    recorded.retain(|(rule, _)| *rule != Rule::WouldNotSurviveNodeLoss);
+    assert_eq!(recorded, [(Rule::RouteErrors, false)]);
+}
