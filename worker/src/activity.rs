@@ -38,10 +38,15 @@ pub(crate) async fn sample_activity(
             .iter()
             .filter_map(|(task, window)| window.activity(*task))
             .collect();
+        let activity_count = activity.len();
         if *report.borrow() != activity {
             report.send_replace(activity);
         }
-        if is_sampling {
+        // A task's first report must be ready before its site's alert, even on a busy node.
+        let awaits_first_report = activity_count < windows.len();
+        if awaits_first_report {
+            sleep(ACTIVITY_PERIOD).await;
+        } else if is_sampling {
             sleep(ACTIVITY_PERIOD.max(began.elapsed() * ACTIVITY_PAUSE_FACTOR)).await;
         } else if assignments.changed().await.is_err() {
             return;

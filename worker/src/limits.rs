@@ -253,7 +253,8 @@ pub(crate) const LOAD_PERIOD: Duration = Duration::from_secs(1);
 
 /// How often the tasks of a failing site are sampled. A request that is slow for a probe spans two samples.
 pub(crate) const ACTIVITY_PERIOD: Duration = Duration::from_secs(1);
-/// The pause is at least this multiple of the sampling's duration, which grows with the number of sockets.
+/// After a task's first report, the pause is at least this multiple of the sampling's duration, which grows with the
+/// number of sockets.
 pub(crate) const ACTIVITY_PAUSE_FACTOR: u32 = 10;
 /// The samples of one report. The most span a failing probe's timeout and the pause before the next probe.
 pub(crate) const ACTIVITY_SAMPLES: std::ops::RangeInclusive<usize> = 4..=30;
