@@ -560,7 +560,7 @@ fn a_user_s_command_is_a_suspect_only_if_it_ran_just_before_a_fitting_error() {
         swarm.wait(310);
         let problem = &swarm.announced()[0].problem;
         assert_eq!(
-            problem.cause.contains("a command in task shop_db.1"),
+            problem.cause.contains("commands in shop_db.1 (container "),
             is_named,
             "{problem:?}"
         );
