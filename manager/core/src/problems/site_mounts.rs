@@ -75,13 +75,15 @@ fn may_hold_last_copy(fault: MountFaultKind) -> bool {
     }
 }
 
-/// Gives no command, because the server's program and its password are unknown.
+/// The server's program is unknown. The file's name is new each time, so that a failed export overwrites no good one.
 fn export_first(server: &Service) -> String {
+    let name = &server.spec.name;
     format!(
-        "A restart loses the data that {} has only in memory or in deleted files. First export it from the running \
-         task, as with redis-cli --rdb, and stop here if that fails. Redis reads such a dump.rdb at its start, if it is \
-         in the host's directory and appendonly is off.",
-        server.spec.name
+        "A restart loses the data that {name} has only in memory or in deleted files. First export it from the running \
+         task, and stop here if that fails. For Redis, run `shoal service exec {name} redis-cli --rdb - > \
+         {name}-$(date +%s).rdb`. Keep that file until the data is back. To load it, scale {name} to 0, copy \
+         it to dump.rdb in its directory, and start the service with appendonly off in its command or its \
+         configuration. To turn that on again, first run CONFIG SET appendonly yes."
     )
 }
 

@@ -290,11 +290,7 @@ fn the_fix_concerns_the_service_at_which_the_error_arises() {
 fn a_faulty_mount_is_named_in_place_of_the_error_that_it_causes() {
     for (kind, cause, command) in [
         (MountFaultKind::NoInodes, "without free inodes", "df -i /data"),
-        (
-            MountFaultKind::Replaced,
-            "replaced on the host",
-            "service update --force shop_db",
-        ),
+        (MountFaultKind::Replaced, "replaced on the host", "(date +%s).rdb"),
         (MountFaultKind::Unknown, "reports a full disk", "df -h"),
     ] {
         let target = "/data".to_owned();
@@ -533,6 +529,8 @@ fn a_server_s_data_is_exported_before_it_gets_its_new_directory() {
         let problem = fail_after(|_| {}, &[(service, LoggedError::Unknown)], Some(&fault));
         let (before_command, _) = problem.fix.split_once('`').unwrap();
         assert_eq!(before_command.contains("First export it"), is_server, "{problem:?}");
+        let restart = format!("directory with `shoal service update --force {service}`");
+        assert!(problem.fix.contains(&restart), "{problem:?}");
     }
 }
 
