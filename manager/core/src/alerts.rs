@@ -11,6 +11,7 @@ mod due;
 mod excerpt;
 mod message;
 mod outage;
+mod passwords;
 mod planner;
 mod reminders;
 pub(crate) mod requests;

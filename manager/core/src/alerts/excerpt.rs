@@ -8,6 +8,7 @@ use shoal_proto::model::{
 use shoal_syntax::colors::without_colors;
 
 use super::message::{shorten, without_controls};
+use super::passwords::without_passwords;
 use crate::limits::{EXCERPT_LEAD, EXCERPT_LINE_BYTES, EXCERPT_LINES, EXCERPT_LINES_READ, EXCERPT_LONG_LINE};
 use crate::names::task_name;
 use crate::predicates::{has_failed, is_live};
@@ -90,7 +91,7 @@ impl Excerpt {
     /// an access log would otherwise hide the errors. The last two lines always stay.
     pub fn push(&mut self, text: &str) {
         let text = without_controls(&without_colors(text));
-        let line = shorten(without_url_passwords(text.trim()), EXCERPT_LINE_BYTES);
+        let line = shorten(without_passwords(text.trim()), EXCERPT_LINE_BYTES);
         // Python underlines the failing part of a line with carets.
         let is_filler = !line.contains(char::is_alphanumeric) || TRACEBACK_JOINTS.contains(&line.as_str());
         let is_library_source = self.follows_library_frame && text.starts_with("    ");
@@ -138,26 +139,6 @@ fn is_repeated_by(earlier: &str, line: &str) -> bool {
     let earlier = words(earlier);
     let line = words(line);
     earlier.starts_with(&line) || line.starts_with(&earlier)
-}
-
-/// Masks the password of each URL, because many programs print their connection string if they cannot use it.
-fn without_url_passwords(line: &str) -> String {
-    let mut masked = String::new();
-    let mut rest = line;
-    while let Some((before, after)) = rest.split_once("://") {
-        masked += before;
-        masked += "://";
-        rest = after;
-        let authority = after.split([' ', '/']).next().unwrap_or_default();
-        if let Some((credentials, _)) = authority.rsplit_once('@')
-            && let Some((user, _)) = credentials.split_once(':')
-        {
-            masked += user;
-            masked += ":***";
-            rest = &after[credentials.len()..];
-        }
-    }
-    masked + rest
 }
 
 /// Returns whether a line of an access log in the Common Log Format has a status below 400.
