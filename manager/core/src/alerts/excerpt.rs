@@ -100,7 +100,14 @@ impl Excerpt {
         if is_filler || is_in_library || is_successful_request(&text) {
             return;
         }
-        self.lines.retain(|earlier| !is_repeated_by(earlier, &line));
+        self.lines.retain(|earlier| *earlier != line);
+        // The digits may matter, as in a status, so the first of the similar lines stays besides the latest.
+        let is_similar = |earlier: &String| is_similar_error(earlier, &line);
+        if self.lines.iter().filter(|earlier| is_similar(earlier)).count() > 1
+            && let Some(latest) = self.lines.iter().rposition(is_similar)
+        {
+            self.lines.remove(latest);
+        }
         if self.lines.len() == EXCERPT_LINES {
             let mut older = self.lines[..EXCERPT_LINES - 1].iter();
             let dropped = older.position(|line| !tells_of_error(line)).unwrap_or(0);
@@ -131,9 +138,9 @@ impl Excerpt {
 }
 
 /// The lines of one error differ in their times, addresses and counters, and so in the place at which they are cut.
-fn is_repeated_by(earlier: &str, line: &str) -> bool {
+fn is_similar_error(earlier: &str, line: &str) -> bool {
     if line.len() < EXCERPT_LONG_LINE || earlier.len() < EXCERPT_LONG_LINE || !tells_of_error(line) {
-        return earlier == line;
+        return false;
     }
     let words = |line: &str| line.trim_end_matches('.').replace(char::is_numeric, "");
     let earlier = words(earlier);

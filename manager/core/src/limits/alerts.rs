@@ -86,7 +86,7 @@ pub(crate) const EXCERPT_LINES: usize = 5;
 /// and one traceback can have 50.
 pub(crate) const EXCERPT_LINES_READ: u64 = 200;
 
-/// Error lines of this many bytes are quoted once if only their digits differ. In a shorter one, those may be all that
+/// Error lines of this many bytes are quoted at most twice if only their digits differ. In a shorter one, those may be all that
 /// it says.
 pub(crate) const EXCERPT_LONG_LINE: usize = 80;
 

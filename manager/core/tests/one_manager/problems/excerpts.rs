@@ -179,25 +179,18 @@ fn the_password_of_a_url_is_not_quoted() {
 }
 
 #[test]
-fn an_error_is_quoted_once_although_its_times_and_clients_differ() {
-    let line = |request: u32, error: &str| {
+fn only_the_first_and_the_last_line_of_a_repeated_error_are_quoted() {
+    let line = |request: u32| {
         format!(
-            "2027/01/08 22:04:{request} [error] 2#2: *{request} connect() failed ({error}) while connecting to \
-             upstream, client: 10.255.0.{request}, server: shop.test"
+            "2027/01/08 22:04:{request} [error] 2#2: *{request} connect() failed (111: Connection refused) while \
+             connecting to upstream, client: 10.255.0.{request}"
         )
     };
     let mut excerpt = Excerpt::default();
-    for (request, error) in [
-        (10, "No route to host"),
-        (11, "Connection refused"),
-        (12, "Connection refused"),
-    ] {
-        excerpt.push(&line(request, error));
+    for request in 10..15 {
+        excerpt.push(&line(request));
     }
-    assert_eq!(
-        excerpt.lines(),
-        [line(10, "No route to host"), line(12, "Connection refused")]
-    );
+    assert_eq!(excerpt.lines(), [line(10), line(14)]);
 }
 
 #[test]
