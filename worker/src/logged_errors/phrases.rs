@@ -137,7 +137,6 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "but expression is of type",
             "column reference *is ambiguous",
             "materialized view *has not been populated",
-            "does not have a replica identity",
             "could not access file \"$libdir/",
         ],
     ),
@@ -166,6 +165,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "protocol error: invalid bulk length",
             "string exceeds maximum allowed size",
             "db index is out of range",
+            "overcoming of output buffer limits",
         ],
     ),
     (
@@ -630,6 +630,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "psqlexception",
             "activerecord::statementinvalid",
             "replyerror: ",
+            "socketclosedunexpectedlyerror",
             "redis.exceptions.responseerror",
         ],
     ),

@@ -79,8 +79,9 @@ const FOR_KEY_MISMATCH: &str = "give it the private key for which the certificat
     with a chain, the server's own certificate must come first";
 const FOR_INVALID_JSON: &str = "find where the text comes from: a server that it calls may return an error page or \
     another format, which its provider must correct, or a file or a cached value may be damaged";
-const FOR_ENCODING: &str = "make the program, its data and its database's client_encoding use UTF-8, as with \
-    LANG=C.UTF-8, and convert the file or the value that the log names";
+const FOR_ENCODING: &str = "find the file, the value or the server's answer that it reads, and convert it or have its \
+    sender do so; the byte 0x8b at position 1 means gzip, which the program must decompress; otherwise make the \
+    program and its database's client_encoding use UTF-8, as with LANG=C.UTF-8";
 const FOR_EXCEPTION: &str = "read which line fails, and on which value; if the code has not changed, its input has, \
     so correct the variable, row, file or cached value, or adapt the code to the changed answer of an API";
 const FOR_TLS_HANDSHAKE: &str = "check that the program calls the server's port for TLS, that the server still uses \
@@ -117,7 +118,7 @@ const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads 
 const FOR_DATABASE_LIMIT: &str = "if an index row is too large, drop that index, or replace it with a hash index; if \
     the stack is too deep, correct the function or trigger that calls itself; otherwise make the query or the value \
     smaller, or raise the setting that the database's log names, with ALTER SYSTEM and a restart of PostgreSQL; in \
-    Redis, it is proto-max-bulk-len or databases";
+    Redis, it is proto-max-bulk-len, client-output-buffer-limit or databases";
 const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of \
     its data directory; then run BGSAVE in redis-cli; a restart of Redis loses its data, unless that or an export has \
     succeeded";
@@ -153,7 +154,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::PidFile => "that it finds the PID file of another run, which a killed program leaves behind",
         LoggedError::KeyMismatch => "that its certificate does not match its private key",
         LoggedError::InvalidJson => "that it receives or reads text which is not valid JSON",
-        LoggedError::Encoding => "text in another character encoding than it expects",
+        LoggedError::Encoding => "data that is compressed, or in another character encoding than it expects",
         LoggedError::Exception => "an exception in the program's own code",
         LoggedError::ApiRefusal => "that a server which it calls refuses its requests with a 4xx status",
         LoggedError::RedirectLoop => "that a server which it calls redirects in a loop",

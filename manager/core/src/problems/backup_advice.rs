@@ -19,6 +19,11 @@ const NOT_FOUND: &str = "404 Not Found";
 const CHECK_LOCATION: &str = "The storage may have moved, or may redirect its requests. If so, give its new address to \
     shoal backup enable, or put it in the service's label shoal.backup.to.";
 
+const TOO_LARGE: &str = "Too Large";
+
+const RAISE_BODY_LIMIT: &str = "The storage, or a proxy in front of it, limits the size of a request. Let it accept 128 MiB, \
+    as with client_max_body_size in nginx. If the storage has a quota, raise that.";
+
 /// The errors for plain HTTP to a server that expects TLS, and for the reverse.
 const WRONG_SCHEME: [&str; 3] = [
     "400 Bad Request",
@@ -145,7 +150,7 @@ pub(super) fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: b
 
 fn for_failed_command(record: &BackupRecord) -> String {
     format!(
-        "`shoal backup status {}` shows the command's output. If the service's port, users, databases or paths have \
+        "`shoal backup status {}` shows the command's output. If the service's port, users, privileges or paths have \
          changed, adapt the command in that label, and deploy it. If it waits for a lock, end the session that holds \
          that. Otherwise repair what the output reports.",
         record.subject()
@@ -162,6 +167,8 @@ fn storage_advice(cause: &str) -> (String, &'static str) {
         (ALLOW_DELETION.to_owned(), "Then")
     } else if WRONG_SCHEME.iter().any(|words| cause.contains(words)) {
         (CHECK_SCHEME.to_owned(), "Then")
+    } else if cause.contains(TOO_LARGE) {
+        (RAISE_BODY_LIMIT.to_owned(), "Then")
     } else if cause.contains(NOT_FOUND) {
         (format!("{CHECK_LOCATION} {CHECK_STORAGE}"), "Remove the cause, then")
     } else {

@@ -102,9 +102,16 @@ fn loop_advice(service: &Service) -> String {
 pub(super) fn mounted_files(tables: &Tables, service: &Service, status: u16) -> Option<(String, String)> {
     let mut paths: Vec<&str> = file_paths(&service.spec.task).map(|path| path.source).collect();
     paths.retain(|path| is_safe_to_paste(path));
-    paths.truncate(DEPENDENCIES_NAMED_MAX);
     if paths.is_empty() {
         return None;
+    }
+    // A path that keeps its name in the container, such as /usr, rarely has the site's pages.
+    let mounts = &service.spec.task.container.mounts;
+    paths.sort_by_key(|path| mounts.iter().any(|mount| mount.target == *path));
+    let has_more = paths.len() > DEPENDENCIES_NAMED_MAX;
+    paths.truncate(DEPENDENCIES_NAMED_MAX);
+    if has_more {
+        paths.push("another path");
     }
     let paths = paths.join(" or ");
     let nodes = live_nodes(tables, service);
@@ -113,7 +120,9 @@ pub(super) fn mounted_files(tables: &Tables, service: &Service, status: u16) -> 
         Some(_) | None => "each of its nodes".to_owned(),
     };
     let mut cause = format!("Its files may be missing from {paths}, which it mounts from the host.");
-    let mut fix = format!("On {place}, check that they are there, and put them back if not. Then restart the site.");
+    let mut fix = format!(
+        "On {place}, check that they and the targets of links are there, and put them back if not. Then restart the site."
+    );
     if status == FORBIDDEN {
         cause += " Or its user lacks the permission to read them.";
         fix += " Also check the owners and modes of the files and of their directories.";
