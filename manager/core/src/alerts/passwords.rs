@@ -1,6 +1,6 @@
 //! Masks the passwords in a quoted log line. Many programs print their connection string if they cannot use it.
 //!
-//! Only the forms of URLs and of `name=value` settings are known. Any other secret stays in the line.
+//! Only URLs, `name=value` settings and bearer tokens are known. Any other secret stays in the line.
 
 const MASK: &str = "***";
 
@@ -9,12 +9,18 @@ const SECRET_NAMES: [&str; 5] = ["password=", "secret=", "token=", "api_key=", "
 
 pub(super) fn without_passwords(line: &str) -> String {
     let mut masked = String::new();
+    let mut is_secret = false;
     for piece in line.split_inclusive(ends_word) {
         let word = piece.trim_end_matches(ends_word);
-        for parameter in without_credentials(word).split_inclusive('&') {
-            masked += &without_secret_value(parameter);
+        if is_secret && !word.is_empty() {
+            masked += MASK;
+        } else {
+            for parameter in without_credentials(word).split_inclusive('&') {
+                masked += &without_secret_value(parameter);
+            }
         }
         masked += &piece[word.len()..];
+        is_secret = precedes_secret(piece);
     }
     masked
 }
@@ -23,30 +29,47 @@ fn ends_word(character: char) -> bool {
     matches!(character, ' ' | '"' | '\'')
 }
 
-/// Masks the password of a URL, or its user name if that stands alone in an HTTP URL, where it is a token.
+/// `piece` is a word with the character that ends it.
+fn precedes_secret(piece: &str) -> bool {
+    let lower = piece.to_ascii_lowercase();
+    let before_quote = lower.strip_suffix(['"', '\'']).unwrap_or_default();
+    piece == "Bearer " || SECRET_NAMES.iter().any(|name| before_quote.ends_with(name))
+}
+
+/// A word can have several URLs, as in a list or in another's query.
 fn without_credentials(word: &str) -> String {
     // A log in JSON may escape the slashes.
-    let Some((scheme, rest)) = word.split_once("://").or_else(|| word.split_once(r":\/\/")) else {
-        return word.to_owned();
-    };
-    let Some((credentials, host)) = rest.rsplit_once('@') else {
-        return word.to_owned();
-    };
-    let start = &word[..word.len() - rest.len()];
-    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
-    // A password in base64 may have slashes, so only a port before the first one shows that a path has the @.
-    let has_port = password
-        .split_once('/')
-        .is_some_and(|(port, _)| port.parse::<u16>().is_ok());
-    if user.contains('/') || has_port {
-        word.to_owned()
-    } else if !password.is_empty() {
-        format!("{start}{user}:{MASK}@{host}")
-    } else if scheme.contains("http") {
-        format!("{start}{MASK}@{host}")
-    } else {
-        word.to_owned()
+    let separator = if word.contains("://") { "://" } else { r":\/\/" };
+    let mut parts = word.split(separator);
+    let mut masked = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let is_http = masked.ends_with("http") || masked.ends_with("https");
+        masked += separator;
+        masked += &match split_credentials(part) {
+            Some((credentials, rest)) => match credentials.split_once(':') {
+                Some((user, _)) => format!("{user}:{MASK}@{rest}"),
+                // A user name without a password is a token here.
+                None if is_http => format!("{MASK}@{rest}"),
+                None => part.to_owned(),
+            },
+            None => part.to_owned(),
+        };
     }
+    masked
+}
+
+/// Splits a URL without its scheme at the `@` that ends its credentials.
+fn split_credentials(url: &str) -> Option<(&str, &str)> {
+    let authority = url.split(['/', '\\', '?']).next()?;
+    if let Some(at) = authority.rfind('@') {
+        return Some((&url[..at], &url[at + 1..]));
+    }
+    // A password in base64 may have a slash, which then follows something other than a port.
+    let (_, port) = authority.rsplit_once(':')?;
+    if authority.starts_with('[') || port.parse::<u16>().is_ok() {
+        return None;
+    }
+    url.split_once('@')
 }
 
 /// `parameter` may end with the `&` that separates it from the next.
@@ -55,7 +78,7 @@ fn without_secret_value(parameter: &str) -> String {
     let value_starts = SECRET_NAMES
         .iter()
         .filter_map(|name| Some(lower.find(name)? + name.len()));
-    // A value in quotes is another word, and a mask would falsely suggest that it is gone.
+    // A value in quotes is another word.
     let Some(start) = value_starts.min().filter(|start| *start < parameter.len()) else {
         return parameter.to_owned();
     };
@@ -74,6 +97,13 @@ mod tests {
             ("redis://:pw@one redis://:pw@two", "redis://:***@one redis://:***@two"),
             ("postgres://app:a/b+c==@db", "postgres://app:***@db"),
             (r"mysql:\/\/app:pw@db\/shop", r"mysql:\/\/app:***@db\/shop"),
+            (
+                "https://app:pw@npm.test/@shop/cart",
+                "https://app:***@npm.test/@shop/cart",
+            ),
+            ("http://api:80/x,amqp://u:pw@mq", "http://api:80/x,amqp://u:***@mq"),
+            ("password='pw' user='app'", "password='***' user='app'"),
+            ("header b'Bearer abc' is invalid", "header b'Bearer ***' is invalid"),
             ("https://token@git.test/x", "https://***@git.test/x"),
             ("jdbc://db?password=pw&ssl=1", "jdbc://db?password=***&ssl=1"),
             ("host=db PGPASSWORD=pw failed", "host=db PGPASSWORD=*** failed"),
@@ -87,6 +117,8 @@ mod tests {
         for line in [
             "http://api:80/users/ann@shop.test",
             "http://api/users/ann@shop.test",
+            "http://api:8080?email=ann@shop.test",
+            "http://[::1]:80/users/ann@shop.test",
             "postgres://app@db/shop",
             r#"{"url":"https://api.test:8443","user":"bob@shop.test"}"#,
             "größe  überschritten & 'zurück'",
