@@ -100,7 +100,8 @@ impl Excerpt {
         if is_filler || is_in_library || is_successful_request(&text) {
             return;
         }
-        self.lines.retain(|earlier| *earlier != line);
+        self.lines
+            .retain(|earlier| without_time(earlier) != without_time(&line));
         // The digits may matter, as in a status, so the first of the similar lines stays besides the latest.
         let is_similar = |earlier: &String| is_similar_error(earlier, &line);
         if self.lines.iter().filter(|earlier| is_similar(earlier)).count() > 1
@@ -135,6 +136,11 @@ impl Excerpt {
         }
         if quoted.is_empty() { quoted } else { heading + &quoted }
     }
+}
+
+/// Skips the digits and the punctuation before a line's first word.
+fn without_time(line: &str) -> &str {
+    line.find(char::is_alphabetic).map_or(line, |start| &line[start..])
 }
 
 /// The lines of one error differ in their times, addresses and counters, and so in the place at which they are cut.

@@ -194,6 +194,14 @@ fn only_the_first_and_the_last_line_of_a_repeated_error_are_quoted() {
 }
 
 #[test]
+fn a_line_is_quoted_once_if_only_its_time_differs() {
+    let mut excerpt = Excerpt::default();
+    excerpt.push("[2027-01-09 02:28:15,120] ERROR on /orders");
+    excerpt.push("[2027-01-09 02:28:17,350] ERROR on /orders");
+    assert_eq!(excerpt.lines(), ["[2027-01-09 02:28:17,350] ERROR on /orders"]);
+}
+
+#[test]
 fn an_access_log_does_not_hide_the_errors() {
     let mut excerpt = Excerpt::default();
     for line in [
