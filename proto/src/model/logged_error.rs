@@ -48,6 +48,8 @@ pub enum LoggedError {
     Certificate,
     /// A server's certificate is for another host name.
     CertificateName,
+    /// The program's own certificate revocation list has expired or is missing.
+    RevocationList,
     /// The program and a server have no version or cipher of TLS in common, or only one of them uses TLS.
     TlsHandshake,
     ClientCertificate,

@@ -425,6 +425,10 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (
+        LoggedError::RevocationList,
+        &["crl has expired", "unable to get certificate crl"],
+    ),
+    (
         LoggedError::KeyMismatch,
         &["key values mismatch", "key_values_mismatch"],
     ),
@@ -630,6 +634,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "psqlexception",
             "activerecord::statementinvalid",
             "replyerror: ",
+            "simpleerror: ",
             "socketclosedunexpectedlyerror",
             "redis.exceptions.responseerror",
         ],
@@ -877,6 +882,10 @@ mod tests {
             (
                 "ImportError: cannot import name 'pay' from partially initialized module",
                 None,
+            ),
+            (
+                "certificate verify failed: CRL has expired",
+                Some(LoggedError::RevocationList),
             ),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
             ("TypeError: fetch failed", Some(LoggedError::CallFailed)),

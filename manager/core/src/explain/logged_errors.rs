@@ -84,6 +84,8 @@ const FOR_ENCODING: &str = "find the file, the value or the server's answer that
     program and its database's client_encoding use UTF-8, as with LANG=C.UTF-8";
 const FOR_EXCEPTION: &str = "read which line fails, and on which value; if the code has not changed, its input has, \
     so correct the variable, row, file or cached value, or adapt the code to the changed answer of an API";
+const FOR_REVOCATION_LIST: &str =
+    "get the current list from that CA, put it in the config, secret or file that the program reads, and deploy it";
 const FOR_TLS_HANDSHAKE: &str = "check that the program calls the server's port for TLS, that the server still uses \
     TLS there, and that the program sends the server's name (SNI), which nginx does only with proxy_ssl_server_name \
     on; otherwise update the side that offers only old versions or ciphers";
@@ -176,6 +178,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::BusyScript => "that a script keeps Redis busy",
         LoggedError::Certificate => "that it does not accept a server's certificate",
         LoggedError::CertificateName => "that a server's certificate is for another host name",
+        LoggedError::RevocationList => "that its certificate revocation list (CRL) has expired or is missing",
         LoggedError::TlsHandshake => "that the TLS handshake with a server fails",
         LoggedError::ClientCertificate => "that a server refuses its client certificate, or demands one",
         LoggedError::Clock => "a certificate or a token that is not valid yet, or a wrong clock",
@@ -281,6 +284,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::InvalidJson => FOR_INVALID_JSON.to_owned(),
         LoggedError::Encoding => FOR_ENCODING.to_owned(),
         LoggedError::Exception => FOR_EXCEPTION.to_owned(),
+        LoggedError::RevocationList => FOR_REVOCATION_LIST.to_owned(),
         LoggedError::TlsHandshake => FOR_TLS_HANDSHAKE.to_owned(),
         LoggedError::ClientCertificate => FOR_CLIENT_CERTIFICATE.to_owned(),
         LoggedError::Clock => FOR_CLOCK.to_owned(),
@@ -486,8 +490,8 @@ fn for_certificate(spec: &ServiceSpec) -> String {
     };
     format!(
         "go by the reason in the log: if that server has a new CA, add it to the file of CAs that the program uses, \
-         which is {place}, and deploy it; for any other reason, such as an expiry, a weak key or a missing \
-         intermediate, have the server's owner replace its certificate; also check the node's clock"
+         which is {place}, and deploy it; if its certificate has expired, has a weak key or lacks its \
+         intermediate, have the server's owner replace it; also check the node's clock"
     )
 }
 
