@@ -513,8 +513,14 @@ fn for_configuration(spec: &ServiceSpec, remedy: &str) -> String {
 }
 
 fn for_missing_file(spec: &ServiceSpec) -> String {
+    let renamed = renamed_host_paths(spec);
+    let on_host = if renamed.is_empty() {
+        String::new()
+    } else {
+        format!(" (on the task's node, {})", name_list(renamed))
+    };
     format!(
-        "if the path that the log names is in a mount, put the file back there; if it was deleted in the \
+        "if the path that the log names is in a mount, put the file or its directory back there{on_host}; if it was deleted in the \
          container, {} brings it back; if the image lacks it, correct the image",
         fresh_container(spec)
     )

@@ -19,6 +19,9 @@ const NOT_FOUND: &str = "404 Not Found";
 const CHECK_LOCATION: &str = "The storage may have moved, or may redirect its requests. If so, give its new address to \
     shoal backup enable, or put it in the service's label shoal.backup.to.";
 
+const FIND_PROGRAM: &str = "Add that program to the image, or correct the label, and deploy the service. If it is a script \
+    that exists, check the interpreter in its first line and the commands in it, and remove any Windows line ends (CRLF).";
+
 const TOO_LARGE: &str = "Too Large";
 
 const RAISE_BODY_LIMIT: &str = "The storage, or a proxy in front of it, limits the size of a request. Let it accept 128 MiB, \
@@ -132,10 +135,7 @@ pub(super) fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: b
             "The next backup without a warning ends this. To make one now,",
         )
     } else if failure == Some(BackupFailure::Command(COMMAND_NOT_FOUND)) {
-        (
-            "Add that program to the image, or correct the label, and deploy the service.".to_owned(),
-            "Then",
-        )
+        (FIND_PROGRAM.to_owned(), "Then")
     } else if matches!(failure, Some(BackupFailure::Command(_))) {
         (for_failed_command(record), "Then")
     } else if cause.contains(WEB_PAGE) {

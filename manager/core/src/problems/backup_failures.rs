@@ -101,7 +101,7 @@ pub(super) const COMMAND_NOT_FOUND: i32 = 127;
 pub(super) fn describe_command_exit(code: i32) -> String {
     let meaning = match code {
         126 => ", so its program is not executable",
-        COMMAND_NOT_FOUND => ", so the image lacks its program",
+        COMMAND_NOT_FOUND => ", so a program that it needs was not found",
         _ => "",
     };
     format!("The service's shoal.backup.command or shoal.snapshot.command exited with code {code}{meaning}.")

@@ -260,7 +260,7 @@ fn unexplained(service: &Service, needed: &[&Service], fault: Option<ProbeFault>
     logs.extend(names.iter().copied().map(logs_command));
     let read = format!("To see why, run {}, and repair what the logs show.", logs.join(" and "));
     let restart = format!(
-        "If the program hangs or has exited, {} restarts it.",
+        "If the program has cached something outdated, hangs or has exited, {} restarts it.",
         restart_command(name)
     );
     let mut causes = Vec::new();

@@ -62,6 +62,7 @@ pub(super) fn logged_cause(
             | LoggedError::ConnectionRefused
             | LoggedError::NameLookup
             | LoggedError::Clock
+            | LoggedError::MissingFile
             | LoggedError::FilePermission
             | LoggedError::NotPermitted
             | LoggedError::ReadOnlyFiles
