@@ -81,9 +81,11 @@ fn export_first(server: &Service) -> String {
     format!(
         "A restart loses the data that {name} has only in memory or in deleted files. First export it from the running \
          task, and stop here if that fails. For Redis, run `shoal service exec {name} redis-cli --rdb - > \
-         {name}-$(date +%s).rdb`. Keep that file until the data is back. To load it, scale {name} to 0, copy \
-         it to dump.rdb in its directory, and start the service with appendonly off in its command or its \
-         configuration. To turn that on again, first run CONFIG SET appendonly yes."
+         {name}-$(date +%s).rdb`. Keep the export until the data is back. A server starts empty if its \
+         directory lacks the data, so move the old directory back, or load the export. For Redis, do that instead of \
+         the restart below: scale {name} to 0, copy the export to dump.rdb in its directory, and deploy it with \
+         appendonly off. To turn that on again, run CONFIG SET appendonly yes, wait until INFO persistence shows that \
+         the rewrite has succeeded, and deploy that setting before any restart."
     )
 }
 
@@ -131,7 +133,7 @@ fn describe(tables: &Tables, link: Link<'_>, fault: &MountFault) -> Option<Mount
         ),
         MountFaultKind::Replaced => (
             "is a directory that has since been replaced on the host",
-            format!("Give it the new directory with {restart}."),
+            format!("Once the directory on the host has the right files, give it that directory with {restart}."),
         ),
         MountFaultKind::Unmounted => (
             "is on another file system than the host now has at that path",
