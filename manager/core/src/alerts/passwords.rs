@@ -4,23 +4,26 @@
 
 const MASK: &str = "***";
 
+/// These separate the parameters of a query, and those of an ODBC connection string.
+const SEPARATORS: [char; 2] = ['&', ';'];
+
 /// The ends of the names of settings and query parameters that hold a secret, in lower case.
 const SECRET_NAMES: [&str; 5] = ["password=", "secret=", "token=", "api_key=", "apikey="];
 
 pub(super) fn without_passwords(line: &str) -> String {
     let mut masked = String::new();
-    let mut is_secret = false;
+    let mut previous = "";
     for piece in line.split_inclusive(ends_word) {
         let word = piece.trim_end_matches(ends_word);
-        if is_secret && !word.is_empty() {
+        if is_secret_after(previous, word) {
             masked += MASK;
         } else {
-            for parameter in without_credentials(word).split_inclusive('&') {
+            for parameter in without_credentials(word).split_inclusive(SEPARATORS) {
                 masked += &without_secret_value(parameter);
             }
         }
         masked += &piece[word.len()..];
-        is_secret = precedes_secret(piece);
+        previous = piece;
     }
     masked
 }
@@ -29,11 +32,20 @@ fn ends_word(character: char) -> bool {
     matches!(character, ' ' | '"' | '\'')
 }
 
-/// `piece` is a word with the character that ends it.
-fn precedes_secret(piece: &str) -> bool {
-    let lower = piece.to_ascii_lowercase();
-    let before_quote = lower.strip_suffix(['"', '\'']).unwrap_or_default();
-    piece == "Bearer " || SECRET_NAMES.iter().any(|name| before_quote.ends_with(name))
+/// Returns whether a word is a bearer token or a quoted secret. `previous` includes the character that ends it.
+fn is_secret_after(previous: &str, word: &str) -> bool {
+    let previous = previous.to_ascii_lowercase();
+    if previous.ends_with("bearer ") {
+        // A sentence about such a token goes on with an ordinary word.
+        return word.contains(|character: char| character.is_ascii_digit() || character.is_ascii_uppercase());
+    }
+    let Some(before_quote) = previous.strip_suffix(['"', '\'']) else {
+        return false;
+    };
+    let name = before_quote.trim_end_matches('\\');
+    // In JSON, the quote may instead end a string.
+    let is_value = !word.is_empty() && !word.starts_with([',', '}']);
+    is_value && SECRET_NAMES.iter().any(|known| name.ends_with(known))
 }
 
 /// A word can have several URLs, as in a list or in another's query.
@@ -72,18 +84,20 @@ fn split_credentials(url: &str) -> Option<(&str, &str)> {
     url.split_once('@')
 }
 
-/// `parameter` may end with the `&` that separates it from the next.
+/// `parameter` may end with the character that separates it from the next.
 fn without_secret_value(parameter: &str) -> String {
-    let lower = parameter.to_ascii_lowercase();
+    let setting = parameter.trim_end_matches(SEPARATORS);
+    let lower = setting.to_ascii_lowercase();
     let value_starts = SECRET_NAMES
         .iter()
         .filter_map(|name| Some(lower.find(name)? + name.len()));
-    // A value in quotes is another word.
-    let Some(start) = value_starts.min().filter(|start| *start < parameter.len()) else {
-        return parameter.to_owned();
-    };
-    let separator = if parameter.ends_with('&') { "&" } else { "" };
-    format!("{}{MASK}{separator}", &parameter[..start])
+    match value_starts.min() {
+        // A value in quotes is another word.
+        Some(start) if !matches!(&setting[start..], "" | "\\") => {
+            format!("{}{MASK}{}", &setting[..start], &parameter[setting.len()..])
+        }
+        Some(_) | None => parameter.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -103,7 +117,10 @@ mod tests {
             ),
             ("http://api:80/x,amqp://u:pw@mq", "http://api:80/x,amqp://u:***@mq"),
             ("password='pw' user='app'", "password='***' user='app'"),
-            ("header b'Bearer abc' is invalid", "header b'Bearer ***' is invalid"),
+            ("header b'Bearer a1' is invalid", "header b'Bearer ***' is invalid"),
+            ("authorization:bearer eyJh", "authorization:bearer ***"),
+            ("Password=pw;Database=shop", "Password=***;Database=shop"),
+            (r#"password=\"pw\" x"#, r#"password=\"***" x"#),
             ("https://token@git.test/x", "https://***@git.test/x"),
             ("jdbc://db?password=pw&ssl=1", "jdbc://db?password=***&ssl=1"),
             ("host=db PGPASSWORD=pw failed", "host=db PGPASSWORD=*** failed"),
@@ -120,6 +137,8 @@ mod tests {
             "http://api:8080?email=ann@shop.test",
             "http://[::1]:80/users/ann@shop.test",
             "postgres://app@db/shop",
+            "Missing Bearer token in header",
+            r#"{"url":"/r?token=","status":500}"#,
             r#"{"url":"https://api.test:8443","user":"bob@shop.test"}"#,
             "größe  überschritten & 'zurück'",
         ] {
