@@ -212,7 +212,7 @@ mod tests {
             (LoggedError::ExpiredPassword, LoggedError::Login),
             (LoggedError::DuplicateKey, LoggedError::AbortedTransaction),
             (LoggedError::NoSpace, LoggedError::SaveFailed),
-            (LoggedError::InvalidJson, LoggedError::Exception),
+            (LoggedError::ParseError, LoggedError::Exception),
         ] {
             let mut errors = vec![(cause, Duration::ZERO); LOGGED_ERROR_REPEATS];
             errors.extend([(effect, Duration::ZERO); 10]);

@@ -35,9 +35,9 @@ pub enum LoggedError {
     PidFile,
     /// A server's certificate does not belong to its private key.
     KeyMismatch,
-    InvalidJson,
+    ParseError,
     Encoding,
-    /// A common exception of the language, which says only that the code did not expect its input.
+    /// Any other exception, which says only that the code did not expect its input.
     Exception,
 
     // Its connections to servers
@@ -194,7 +194,7 @@ impl LoggedError {
         self.may_follow_failed_query()
             || matches!(
                 self,
-                Self::ApiRefusal | Self::DatabaseNotReady | Self::InvalidJson | Self::ReadTimeout | Self::SaveFailed
+                Self::ApiRefusal | Self::DatabaseNotReady | Self::ParseError | Self::ReadTimeout | Self::SaveFailed
             )
     }
 

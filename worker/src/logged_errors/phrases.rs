@@ -53,6 +53,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "could not locate a valid checkpoint record",
             "required wal directory",
             "database disk image is malformed",
+            "file is not a database",
             "database page corruption",
             "bad file format reading the append only file",
             "missing chunk number *for toast value",
@@ -245,7 +246,11 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
     ),
     (
         LoggedError::QueryTimeout,
-        &["due to statement timeout", "maximum statement execution time exceeded"],
+        &[
+            "due to statement timeout",
+            "terminating connection due to idle",
+            "maximum statement execution time exceeded",
+        ],
     ),
     (
         LoggedError::PrivilegedPort,
@@ -539,7 +544,6 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "connection error and is not queryable",
             "error: connection is closed.",
             "error: the client is closed",
-            "terminating connection due to idle",
         ],
     ),
     (
@@ -592,13 +596,18 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (
-        LoggedError::InvalidJson,
+        LoggedError::ParseError,
         &[
             "jsondecodeerror",
             "is not valid json",
             "unexpected end of json input",
             " in json at position ",
             "json::parsererror",
+            "not well-formed (invalid token)",
+            "xmlsyntaxerror",
+            "yaml.parser.parsererror",
+            "yaml.scanner.scannererror",
+            "unpicklingerror",
         ],
     ),
     (
@@ -639,27 +648,16 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "redis.exceptions.responseerror",
         ],
     ),
-    (
-        LoggedError::Exception,
-        &[
-            "attributeerror",
-            "indexerror",
-            "keyerror",
-            "nameerror",
-            "nomethoderror",
-            "nullpointerexception",
-            "rangeerror",
-            "referenceerror",
-            "runtime error: ",
-            "typeerror",
-            "valueerror",
-            "zerodivisionerror",
-        ],
-    ),
+    (LoggedError::Exception, &["panic: runtime error", "panic serving "]),
 ];
 
 /// Prefixes of the source lines in a stack trace. Such a line names an exception class, not the actual error.
 const SOURCE_PREFIXES: [&str; 3] = ["raise ", "except ", "throw "];
+
+const CLASS_ENDINGS: [&str; 4] = ["Error: ", "Error [", "Error('", "Exception: "];
+
+/// A server raises these when its own clients leave, as they do during any failure.
+const DEPARTED_CLIENT: [&str; 3] = ["BrokenPipeError", "ConnectionResetError", "ClientAbortException"];
 
 pub(super) fn recognize(line: &str) -> Option<LoggedError> {
     if SOURCE_PREFIXES
@@ -668,10 +666,12 @@ pub(super) fn recognize(line: &str) -> Option<LoggedError> {
     {
         return None;
     }
+    let fallback = names_exception(line).then_some(LoggedError::Exception);
     let line = normalized(line);
-    let (error, _) = PHRASES
-        .iter()
-        .find(|(_, phrases)| phrases.iter().any(|phrase| find_phrase(&line, phrase).is_some()))?;
+    let is_in_line = |phrase: &&str| find_phrase(&line, phrase).is_some();
+    let Some((error, _)) = PHRASES.iter().find(|(_, phrases)| phrases.iter().any(is_in_line)) else {
+        return fallback;
+    };
     // Programs warn of the optional settings that they lack.
     let may_be_optional = matches!(
         error,
@@ -681,6 +681,12 @@ pub(super) fn recognize(line: &str) -> Option<LoggedError> {
         return None;
     }
     Some(*error)
+}
+
+/// Most languages print an exception's class before its message, and the name of such a class ends in one of two words.
+fn names_exception(line: &str) -> bool {
+    let has_class = CLASS_ENDINGS.iter().any(|ending| line.contains(ending));
+    has_class && !DEPARTED_CLIENT.iter().any(|class| line.contains(class))
 }
 
 /// Returns the part of a line that reports this error, with the name of what it concerns. It is much faster than
@@ -844,7 +850,7 @@ mod tests {
             ),
             (
                 r#"SyntaxError: Unexpected token '<', "<html>" is not valid JSON"#,
-                Some(LoggedError::InvalidJson),
+                Some(LoggedError::ParseError),
             ),
             (
                 "ERROR:  function uuid_generate_v4() does not exist",
@@ -881,11 +887,20 @@ mod tests {
             ),
             (
                 "ImportError: cannot import name 'pay' from partially initialized module",
-                None,
+                Some(LoggedError::Exception),
             ),
             (
                 "certificate verify failed: CRL has expired",
                 Some(LoggedError::RevocationList),
+            ),
+            (
+                "Error [SigningKeyNotFoundError]: no key k2",
+                Some(LoggedError::Exception),
+            ),
+            ("BrokenPipeError: [Errno 32] Broken pipe", None),
+            (
+                "ParseError: not well-formed (invalid token)",
+                Some(LoggedError::ParseError),
             ),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
             ("TypeError: fetch failed", Some(LoggedError::CallFailed)),

@@ -24,7 +24,8 @@ const FOR_ADDRESS_IN_USE: &str =
     "stop the other program that shares its network and has that port, or choose another port";
 const FOR_PRIVILEGED_PORT: &str =
     "choose a port above 1023, or set the service's sysctl net.ipv4.ip_unprivileged_port_start to 0";
-const FOR_QUERY_TIMEOUT: &str = "make the query faster, as with an index, or raise statement_timeout";
+const FOR_QUERY_TIMEOUT: &str = "raise the timeout that the database's log names, such as statement_timeout or \
+    idle_in_transaction_session_timeout, or make the query or its transaction faster";
 const FOR_SEQUENCE_EXHAUSTED: &str = "change that sequence and its column to bigint";
 const FOR_MISSING_CODE: &str = "add the missing module or library to the image, or check the mount that should have it";
 const FOR_API_KEY: &str = "get a valid key or token from that provider, and put it in the service's secret, with shoal \
@@ -77,13 +78,13 @@ const FOR_DAMAGED_DATA: &str = "check the database's disk; if the log names a re
     files, and otherwise restore a backup";
 const FOR_KEY_MISMATCH: &str = "give it the private key for which the certificate was issued, and deploy it; in a file \
     with a chain, the server's own certificate must come first";
-const FOR_INVALID_JSON: &str = "find where the text comes from: a server that it calls may return an error page or \
-    another format, which its provider must correct, or a file or a cached value may be damaged";
+const FOR_PARSE_ERROR: &str = "find where the data comes from: a server that it calls may return an error page, \
+    invalid text or another format, which its provider must correct, or a file or a cached value may be damaged";
 const FOR_ENCODING: &str = "find the file, the value or the server's answer that it reads, and convert it or have its \
     sender do so; the byte 0x8b at position 1 means gzip, which the program must decompress; otherwise make the \
     program and its database's client_encoding use UTF-8, as with LANG=C.UTF-8";
-const FOR_EXCEPTION: &str = "read which line fails, and on which value; if the code has not changed, its input has, \
-    so correct the variable, row, file or cached value, or adapt the code to the changed answer of an API";
+const FOR_EXCEPTION: &str = "read its message, and which line fails on which value; if the code has not changed, its \
+    input has, so correct the variable, row, key or file, or adapt the code to the changed answer of an API";
 const FOR_REVOCATION_LIST: &str =
     "get the current list from that CA, put it in the config, secret or file that the program reads, and deploy it";
 const FOR_TLS_HANDSHAKE: &str = "check that the program calls the server's port for TLS, that the server still uses \
@@ -146,7 +147,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::LocalAddress => "that no local address or port is available",
         LoggedError::AddressInUse => "that its port is already in use",
         LoggedError::PrivilegedPort => "that it may not listen on its port",
-        LoggedError::QueryTimeout => "that the database cancels a query after its statement timeout",
+        LoggedError::QueryTimeout => "that the database ends a query or a session after a timeout",
         LoggedError::SequenceExhausted => "that a sequence has reached its maximum",
         LoggedError::MissingCode => "a missing module or library",
         LoggedError::Configuration => "an error in a configuration file",
@@ -155,9 +156,9 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::MissingSecret => "that a file in /run/secrets does not exist",
         LoggedError::PidFile => "that it finds the PID file of another run, which a killed program leaves behind",
         LoggedError::KeyMismatch => "that its certificate does not match its private key",
-        LoggedError::InvalidJson => "that it receives or reads text which is not valid JSON",
+        LoggedError::ParseError => "that it cannot parse data which it receives or reads, such as JSON or XML",
         LoggedError::Encoding => "data that is compressed, or in another character encoding than it expects",
-        LoggedError::Exception => "an exception in the program's own code",
+        LoggedError::Exception => "an exception",
         LoggedError::ApiRefusal => "that a server which it calls refuses its requests with a 4xx status",
         LoggedError::RedirectLoop => "that a server which it calls redirects in a loop",
         LoggedError::CallFailed => "that a call to another server fails",
@@ -281,7 +282,7 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::DamagedData => FOR_DAMAGED_DATA.to_owned(),
         LoggedError::IncompatibleData => for_incompatible_data(name),
         LoggedError::KeyMismatch => FOR_KEY_MISMATCH.to_owned(),
-        LoggedError::InvalidJson => FOR_INVALID_JSON.to_owned(),
+        LoggedError::ParseError => FOR_PARSE_ERROR.to_owned(),
         LoggedError::Encoding => FOR_ENCODING.to_owned(),
         LoggedError::Exception => FOR_EXCEPTION.to_owned(),
         LoggedError::RevocationList => FOR_REVOCATION_LIST.to_owned(),

@@ -249,7 +249,7 @@ fn may_follow_command(error: LoggedError) -> bool {
         || matches!(
             error,
             LoggedError::Exception
-                | LoggedError::InvalidJson
+                | LoggedError::ParseError
                 | LoggedError::MissingCode
                 | LoggedError::MissingFile
                 | LoggedError::FilePermission

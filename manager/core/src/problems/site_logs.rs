@@ -115,7 +115,9 @@ pub(super) fn logged_cause(
     }
     let restart = restart_command(&site.spec.name);
     if error.is_vague() {
-        fix += &format!(" If the program hangs, or a file was edited in its container, replace it with {restart}.");
+        fix += &format!(
+            " If the program hangs, has cached something outdated or has an edited file, replace it with {restart}."
+        );
     } else if !fix.contains(&restart) {
         fix += &format!(" If the site still fails after the repair, restart it with {restart}.");
     }

@@ -496,7 +496,7 @@ fn no_restore_is_advised_if_the_data_is_intact() {
 fn a_failed_query_explains_only_the_errors_that_can_follow_from_it() {
     for (of_site, source) in [
         (LoggedError::Exception, "shop_db"),
-        (LoggedError::InvalidJson, "shop_web"),
+        (LoggedError::ParseError, "shop_web"),
     ] {
         let problem = fail_with(&[("shop_web", of_site), ("shop_db", LoggedError::QueryMismatch)]);
         assert!(
