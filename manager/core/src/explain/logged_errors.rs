@@ -491,8 +491,9 @@ fn for_certificate(spec: &ServiceSpec) -> String {
     };
     format!(
         "go by the reason in the log: if that server has a new CA, add it to the file of CAs that the program uses, \
-         which is {place}, and deploy it; if its certificate has expired, has a weak key or lacks its \
-         intermediate, have the server's owner replace it; also check the node's clock"
+         which is {place}, and deploy it; if its certificate has expired, has a weak key or signature, or lacks its \
+         intermediate, have the server's owner replace it; if its chain has several intermediates, raise nginx's \
+         proxy_ssl_verify_depth; also check the node's clock"
     )
 }
 

@@ -152,7 +152,7 @@ fn for_failed_command(record: &BackupRecord) -> String {
     format!(
         "`shoal backup status {}` shows the command's output. If the service's port, users, privileges or paths have \
          changed, adapt the command in that label, and deploy it. If it waits for a lock, end the session that holds \
-         that. Otherwise repair what the output reports.",
+         that. Otherwise repair what the output reports; a key or a credential may have expired.",
         record.subject()
     )
 }
