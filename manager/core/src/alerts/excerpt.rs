@@ -154,15 +154,27 @@ fn is_similar_error(earlier: &str, line: &str) -> bool {
     earlier.starts_with(&line) || line.starts_with(&earlier)
 }
 
-/// Returns whether a line of an access log in the Common Log Format has a status below 400.
 fn is_successful_request(line: &str) -> bool {
-    let Some((_, rest)) = line.split_once(" HTTP/") else {
-        return false;
-    };
-    let mut words = rest.split(' ');
-    let ends_request = words.next().is_some_and(|version| version.ends_with('"'));
-    let status = words.next().and_then(|word| word.parse::<u16>().ok());
-    ends_request && status.is_some_and(|status| (100..400).contains(&status))
+    let status = status_word(line).and_then(|word| word.parse::<u16>().ok());
+    status.is_some_and(|status| (100..400).contains(&status))
+}
+
+/// Returns the status of a line in the Common Log Format, or in the short format of Express, such as `GET / 200`.
+fn status_word(line: &str) -> Option<&str> {
+    if let Some((_, rest)) = line.split_once(" HTTP/") {
+        let (version, rest) = rest.split_once(' ')?;
+        return if version.ends_with('"') {
+            rest.split(' ').next()
+        } else {
+            None
+        };
+    }
+    let (method, rest) = line.split_once(" /")?;
+    if !["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"].contains(&method) {
+        return None;
+    }
+    let (_path, rest) = rest.split_once(' ')?;
+    rest.split(' ').next()
 }
 
 /// Returns whether a line of a Node.js stack trace lies outside the program's own code.

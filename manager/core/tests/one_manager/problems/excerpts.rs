@@ -247,7 +247,12 @@ fn a_traceback_s_frames_do_not_displace_its_errors() {
 fn successful_requests_and_underlines_are_not_quoted() {
     let mut excerpt = Excerpt::default();
     let kept = ["KeyError: 'id'", r#"10.0.0.2 - - "GET /cart HTTP/1.1" 500 -"#];
-    let dropped = ["    ^^^~~", r#"127.0.0.1 - - "GET /alive HTTP/1.1" 200 -"#];
+    let dropped = [
+        "    ^^^~~",
+        "GET / 200",
+        "POST /orders 201 3.2 ms - 12",
+        r#"127.0.0.1 - - "GET /alive HTTP/1.1" 200 -"#,
+    ];
     for line in kept.iter().chain(&dropped) {
         excerpt.push(line);
     }
