@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{SecretOrConfigRef, ServiceSpec};
+use shoal_proto::model::{Mount, SecretOrConfigRef, ServiceSpec};
 use shoal_syntax::human::byte_size;
 use shoal_syntax::label::{DEVICES, ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE, SCHEDULE, SHM_SIZE};
 
@@ -109,6 +109,7 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     let new = &after.task.container;
     let environment = changed_environment(&old.env, &new.env);
     let secrets = changed_secrets(&old.secrets_and_configs, &new.secrets_and_configs);
+    let mounts = changed_mounts(&old.mounts, &new.mounts);
     let shown_by_name = [
         (
             "image digest",
@@ -116,7 +117,7 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
         ),
         ("command", old.command != new.command || old.args != new.args),
         (environment.as_str(), old.env != new.env),
-        ("mounts", old.mounts != new.mounts),
+        (mounts.as_str(), old.mounts != new.mounts),
         (secrets.as_str(), old.secrets_and_configs != new.secrets_and_configs),
         ("health check", old.health_check != new.health_check),
         ("placement", has_other_placement(before, after)),
@@ -219,6 +220,13 @@ fn changed_secrets(old: &[SecretOrConfigRef], new: &[SecretOrConfigRef]) -> Stri
     }
     parts.extend(added.iter().map(|to| format!("added {} {}", to.kind, to.name)));
     with_details("secrets or configs", parts)
+}
+
+/// An edit of a project's file changes the source of its mount.
+fn changed_mounts(old: &[Mount], new: &[Mount]) -> String {
+    let changed = only_in(old, new).chain(only_in(new, old));
+    let targets: BTreeSet<String> = changed.map(|mount| mount.target.clone()).collect();
+    with_details("mounts", targets.into_iter().collect())
 }
 
 fn only_in<'a, T: PartialEq>(items: &'a [T], others: &'a [T]) -> impl Iterator<Item = &'a T> {
