@@ -116,12 +116,8 @@ impl ErrorWatch {
         counts.retain(|_, count| *count >= LOGGED_ERROR_REPEATS);
         // An effect is often more frequent than its cause, as when one statement fails the rest of its transaction.
         let rank = |(error, count): &(LoggedError, usize)| {
-            (
-                error.is_root_cause(),
-                !error.is_vague(),
-                !error.may_be_an_effect(),
-                *count,
-            )
+            let precision = (!error.is_vague(), *error != LoggedError::Exception);
+            (error.is_root_cause(), precision, !error.may_be_an_effect(), *count)
         };
         let (error, _) = counts.into_iter().max_by_key(rank)?;
         Some(error)
@@ -213,6 +209,7 @@ mod tests {
             (LoggedError::DuplicateKey, LoggedError::AbortedTransaction),
             (LoggedError::NoSpace, LoggedError::SaveFailed),
             (LoggedError::ParseError, LoggedError::Exception),
+            (LoggedError::CallFailed, LoggedError::Exception),
         ] {
             let mut errors = vec![(cause, Duration::ZERO); LOGGED_ERROR_REPEATS];
             errors.extend([(effect, Duration::ZERO); 10]);

@@ -211,8 +211,11 @@ impl Evidence {
         let is_waiting = matches!(activity, Activity::Waiting(..));
         let hangs = fault == Some(ProbeFault::Timeout);
         logged.take_if(|logged| {
-            let repeats_wait = matches!(logged.error, LoggedError::ReadTimeout | LoggedError::Unreachable);
-            (is_waiting && repeats_wait) || (hangs && logged.error.is_vague())
+            let adds_nothing_to_wait = matches!(
+                logged.error,
+                LoggedError::ReadTimeout | LoggedError::Unreachable | LoggedError::Exception
+            );
+            (is_waiting && adds_nothing_to_wait) || (hangs && logged.error.is_vague())
         });
         let error = logged.as_ref().map(|logged| logged.error);
         let faulty_server = logged.as_ref().and_then(|logged| logged.faulty_server);
@@ -327,9 +330,11 @@ fn missing_files(check: &Check<'_>, service: &Service, status: u16, onset: Times
         let on_host = mounted_files(check.tables, service, status)?;
         Some(join(in_volume.iter().cloned().chain([on_host]).collect()))
     };
+    // An exception gives status 500.
+    let logged = logged_cause(check, service, &[], Some(onset)).filter(|logged| !logged.error.is_vague());
     mount_cause(check, service, &[])
         .map(|found| (found.cause, found.fix))
-        .or_else(|| logged_cause(check, service, &[], Some(onset)).map(|logged| (logged.cause, logged.fix)))
+        .or(logged.map(|logged| (logged.cause, logged.fix)))
         .or_else(in_mounts)
         .or_else(|| replaced_container(check.tables, service, onset))
         .or(in_volume)
