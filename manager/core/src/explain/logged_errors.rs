@@ -102,9 +102,9 @@ const FOR_PRELOADED_LIBRARY: &str = "use an image that has that library, or corr
 const FOR_DAMAGED_INDEX: &str = "rebuild the index that the log names with REINDEX INDEX in psql, which loses no data; \
     then check the database's disk";
 const FOR_API_REFUSAL: &str = "look up the status in the log, and that provider's notices: 404 or 410 means a wrong \
-    URL or a retired API, 402 an unpaid account, and 400 or 422 a request that it no longer accepts; then correct the \
-    account, the URL or the request; also check that its name resolves to that server, and not to another, such as \
-    this swarm";
+    URL or a retired API, 402 an unpaid account, 405 often a redirect that has turned POST into GET, and 400 or 422 a \
+    request that it no longer accepts; then correct the account, the URL or the request; also check that its name \
+    resolves to that server, and not to another, such as this swarm";
 const FOR_REDIRECT_LOOP: &str = "check the scheme and the path of the URL that it calls; if they are right, have that \
     server's owner correct its redirect";
 const FOR_MAIL_REFUSED: &str = "do what the mail server's reply in the log demands: that may be STARTTLS or a login \
@@ -341,7 +341,8 @@ fn for_connection_limit(restart: &str) -> String {
     format!(
         "restart the client that holds the connections, as with {restart} if it is this one; in PostgreSQL, the column \
          client_addr of pg_stat_activity shows it, and in Redis, CLIENT LIST does; \
-         then give the clients smaller pools, or raise the database's limit"
+         if those sessions wait, as its column wait_event shows, remove that cause; otherwise give the clients smaller \
+         pools, or raise the database's limit"
     )
 }
 
@@ -491,9 +492,9 @@ fn for_certificate(spec: &ServiceSpec) -> String {
     };
     format!(
         "go by the reason in the log: if that server has a new CA, add it to the file of CAs that the program uses, \
-         which is {place}, and deploy it; if its certificate has expired, has a weak key or signature, or lacks its \
-         intermediate, have the server's owner replace it; if its chain has several intermediates, raise nginx's \
-         proxy_ssl_verify_depth; also check the node's clock"
+         which is {place}, and deploy it; if nginx refuses a chain with several intermediates, raise its \
+         proxy_ssl_verify_depth; also check the node's clock; otherwise have the server's owner replace its \
+         certificate, as for an expiry, a weak key or a missing intermediate"
     )
 }
 

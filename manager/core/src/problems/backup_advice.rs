@@ -3,7 +3,7 @@
 
 use shoal_proto::model::{Activity, BackupRecord};
 
-use super::backup_failures::{BackupFailure, COMMAND_NOT_FOUND};
+use super::backup_failures::{BackupFailure, COMMAND_NOT_EXECUTABLE, COMMAND_NOT_FOUND};
 use super::error_remedies::remedy_in;
 use super::intact_copies;
 use crate::backups::risk::retention_refusal;
@@ -21,6 +21,9 @@ const CHECK_LOCATION: &str = "The storage may have moved, or may redirect its re
 
 const FIND_PROGRAM: &str = "Add that program to the image, or correct the label, and deploy the service. If it is a script \
     that exists, check the interpreter in its first line and the commands in it, and remove any Windows line ends (CRLF).";
+
+const ALLOW_EXECUTION: &str = "Give that program its execute permission with chmod +x, in the image or where it is \
+    mounted from, and deploy the service.";
 
 const TOO_LARGE: &str = "Too Large";
 
@@ -136,6 +139,8 @@ pub(super) fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: b
         )
     } else if failure == Some(BackupFailure::Command(COMMAND_NOT_FOUND)) {
         (FIND_PROGRAM.to_owned(), "Then")
+    } else if failure == Some(BackupFailure::Command(COMMAND_NOT_EXECUTABLE)) {
+        (ALLOW_EXECUTION.to_owned(), "Then")
     } else if matches!(failure, Some(BackupFailure::Command(_))) {
         (for_failed_command(record), "Then")
     } else if cause.contains(WEB_PAGE) {

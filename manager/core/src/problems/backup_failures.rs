@@ -94,13 +94,16 @@ fn exit_code(error: &str) -> Option<i32> {
     code.parse().ok()
 }
 
+/// A shell's exit code if it may not run a program.
+pub(super) const COMMAND_NOT_EXECUTABLE: i32 = 126;
+
 /// A shell's exit code if it does not find a program.
 pub(super) const COMMAND_NOT_FOUND: i32 = 127;
 
 /// Describes the failure of a service's command without its output.
 pub(super) fn describe_command_exit(code: i32) -> String {
     let meaning = match code {
-        126 => ", so its program is not executable",
+        COMMAND_NOT_EXECUTABLE => ", so its program is not executable",
         COMMAND_NOT_FOUND => ", so a program that it needs was not found",
         _ => "",
     };

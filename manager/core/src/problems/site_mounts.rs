@@ -80,7 +80,7 @@ fn export_first(server: &Service) -> String {
     let name = &server.spec.name;
     format!(
         "A restart loses the data that {name} has only in memory or in deleted files. First export it from the running \
-         task, and stop here if that fails. For Redis, run `shoal service exec {name} redis-cli --rdb - > \
+         task, as with pg_dumpall, and stop here if that fails. For Redis, run `shoal service exec {name} redis-cli --rdb - > \
          {name}-$(date +%s).rdb`. Keep the export until the data is back. A server starts empty if its \
          directory lacks the data, so move the old directory back, or load the export. For Redis, do that instead of \
          the restart below: scale {name} to 0, copy the export to dump.rdb in its directory, and deploy it with \
