@@ -346,6 +346,18 @@ fn status_404_may_mean_that_files_are_gone_from_a_volume() {
 }
 
 #[test]
+fn an_exception_adds_nothing_to_missing_files_or_to_a_wait() {
+    for fault in [ProbeFault::Status(404), ProbeFault::Status(504)] {
+        let mut swarm = chain_of_services();
+        let api = PeerWait::Answer(address(&swarm, "shop_api", 8000));
+        let activity = [("shop_web", TaskLoad::Idle, Some(api))];
+        let problem = fail_and_log(&mut swarm, fault, &activity, Some(LoggedError::Exception));
+        assert!(problem.cause.contains("gets status"), "{problem:?}");
+        assert!(!problem.cause.contains("exception"), "{problem:?}");
+    }
+}
+
+#[test]
 fn long_polls_that_use_up_a_web_server_s_connections_are_no_hang() {
     let mut swarm = chain_of_services();
     let long_poll = PeerWait::Answer(address(&swarm, "shop_api", 8000));
