@@ -166,6 +166,10 @@ impl Adoption {
             record.resources.clone_from(&stored.spec.resources);
         }
         write_metadata(&dir, &record);
+        // Only a container with mounts is frozen for a snapshot.
+        if state.is_running() && !record.mounts.is_empty() {
+            self.freezer.end_inherited_freeze(&id)?;
+        }
         self.containers.insert(record, state, stored);
         self.containers.adopt_pause(&id, paused);
         self.freezer.end_temporary_pause(&id)

@@ -118,6 +118,16 @@ impl Freezer {
         fs::remove_file(&marker).map_err(|error| ContainerError::file("remove", &marker, error))
     }
 
+    /// Ends the freeze of a snapshot that the previous daemon has left unfinished. Until its limit, the keeper would
+    /// refuse the container's health checks, which would count as failures. A pause stays.
+    pub(crate) fn end_inherited_freeze(&self, id: &str) -> Result<(), ContainerError> {
+        match self.keeper.thaw(&runtime_id(id)?) {
+            // The keeper refuses that if the container is not frozen.
+            Ok(()) | Err(KeeperError::Rejected(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Pauses or unpauses a running container. Returns false if it is not running, or is already in that state.
     pub(crate) fn set_paused(&self, id: &str, paused: bool) -> Result<bool, ContainerError> {
         if !self

@@ -103,6 +103,35 @@ fn a_container_runs_is_adopted_and_stops() {
 }
 
 #[test]
+fn a_new_daemon_ends_the_freeze_of_an_interrupted_snapshot() {
+    in_namespace(async {
+        let host = TestHost::new().await;
+        let mut serving = task(1, &["serve"], None);
+        spec(&mut serving).mounts = vec![scratch(), volume("data", "/data")];
+        let (worker, mut leader) = start_worker(&host, &set(&[&serving])).await;
+        let status = with_timeout(leader.until(1, TaskState::Running)).await;
+        let id = status.container_id.unwrap();
+        let limit = Duration::from_secs(60);
+        let frozen = worker.handle.containers().freeze(|_| true, limit).await.unwrap();
+        // A daemon that is killed thaws nothing.
+        std::mem::forget(frozen);
+        worker.kill().await;
+
+        let (worker, mut leader) = start_worker(&host, &set(&[&serving])).await;
+        let command = ExecRequest {
+            args: vec!["/probe".into(), "unknown".into()],
+            ..ExecRequest::default()
+        };
+        let outcome = worker.handle.containers().run_command(&id, command, limit).await;
+        leader.send_assignments(&set(&[])).await;
+        with_timeout(host.until_no_containers(&worker)).await;
+        host.shut_down(worker).await;
+        let (exit_code, _output) = outcome.expect("a health check must be able to run");
+        assert_eq!(exit_code, 2);
+    });
+}
+
+#[test]
 fn start_failures_and_oom_kills_are_reported() {
     in_namespace(async {
         let host = TestHost::new().await;
