@@ -138,9 +138,15 @@ impl Excerpt {
     }
 }
 
-/// Skips the digits and the punctuation before a line's first word.
+/// Skips the text before a line's first word, if that has a time of day. Any other number may be what the line reports.
 fn without_time(line: &str) -> &str {
-    line.find(char::is_alphabetic).map_or(line, |start| &line[start..])
+    let start = line.find(char::is_alphabetic).unwrap_or(0);
+    let is_time = |text: &[u8]| matches!(text, [b'0'..=b'9', b':', b'0'..=b'9', b'0'..=b'9', b':']);
+    if line.as_bytes()[..start].windows(5).any(is_time) {
+        &line[start..]
+    } else {
+        line
+    }
 }
 
 /// The lines of one error differ in their times, addresses and counters, and so in the place at which they are cut.
