@@ -138,7 +138,7 @@ impl Excerpt {
     }
 }
 
-/// Skips the text before a line's first word, if that has a time of day. Any other number may be what the line reports.
+/// Removes a leading timestamp. Other leading numbers stay, because they may be a status or a count.
 fn without_time(line: &str) -> &str {
     let start = line.find(char::is_alphabetic).unwrap_or(0);
     let is_time = |text: &[u8]| matches!(text, [b'0'..=b'9', b':', b'0'..=b'9', b'0'..=b'9', b':']);
