@@ -113,7 +113,8 @@ pub use floating::{
 pub use generic_resource::{GenericAmount, GenericResources};
 pub use given_parts::GivenParts;
 pub use health_report::{
-    ConnectFault, DiskFault, FailingRoute, FillingDisk, HealthReport, MemoryKills, ShippingFailure, Workload,
+    ConnectFault, DiskFault, FailingRoute, FailureKind, FailureSummary, FillingDisk, HealthReport, MemoryKills,
+    ShippingFailure, Workload,
 };
 pub use home::{Home, HomeView};
 pub use id::{

@@ -450,6 +450,7 @@ fn route_reading(service: ServiceId, traffic: Traffic) -> RouteReading {
         service_name: traffic.service,
         url: traffic.name,
         connect_fault: traffic.connect_fault,
+        failures: traffic.failures,
         rate_limited: traffic.rate_limited,
         lost_pages: traffic.lost_pages,
         totals,

@@ -130,6 +130,34 @@ pub struct FailingRoute {
     /// Why the proxy's latest attempt to connect to a task has failed. An older node never sets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connect_fault: Option<ConnectFault>,
+    /// An older node leaves it empty.
+    #[serde(default)]
+    pub failures: FailureSummary,
+}
+
+/// What most of a route's latest failures at one proxy have in common. A list is empty if they are too few or too varied.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FailureSummary {
+    /// Methods and paths, such as `POST /orders/*`. The asterisk replaces the rest of a path, which may have IDs or secrets.
+    pub requests: BTreeSet<String>,
+    pub kinds: BTreeSet<FailureKind>,
+}
+
+impl FailureSummary {
+    /// The entries of each list. More would not fit a message, and would not point to one fault.
+    pub const ENTRIES_MAX: usize = 3;
+}
+
+/// How a request has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum FailureKind {
+    /// A 5xx status, from the task or the proxy.
+    Status(u16),
+    /// The client gave up waiting.
+    Abandoned,
+    /// The task broke off its response.
+    Truncated,
 }
 
 /// Why a proxy could not open a connection to a task.

@@ -127,22 +127,22 @@ impl Health {
 
     fn observe_routes(&mut self, routes: &[RouteSample<'_>]) {
         let mut errors = Vec::new();
-        let mut connect_faults = BTreeMap::new();
+        let mut readings = BTreeMap::new();
         for RouteSample { route, sample, .. } in routes {
             let key = RouteKey {
                 service: route.service_name.clone(),
                 url: route.url.clone(),
             };
-            if let Some(fault) = route.connect_fault {
-                connect_faults.insert(key.clone(), fault);
-            }
+            readings.insert((route.service_name.as_str(), route.url.as_str()), *route);
             errors.push((key, Ratio::new(sample.errors, sample.requests())));
         }
         self.report.failing_routes.clear();
         for (key, error_percent) in self.route_errors.observe(errors) {
             let is_down = self.route_errors.has_outage(&key);
             let is_ongoing = self.route_errors.is_ongoing(&key);
-            let connect_fault = connect_faults.get(&key).copied();
+            let reading = readings.get(&(key.service.as_str(), key.url.as_str()));
+            let connect_fault = reading.and_then(|reading| reading.connect_fault);
+            let failures = reading.map(|reading| reading.failures.clone()).unwrap_or_default();
             self.report.failing_routes.push(FailingRoute {
                 service: key.service,
                 url: key.url,
@@ -150,6 +150,7 @@ impl Health {
                 is_down,
                 is_ongoing,
                 connect_fault,
+                failures,
             });
         }
     }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use shoal_fs::disk::space::Disk;
-use shoal_proto::model::{ConnectFault, ServiceId, Timestamp, Workload};
+use shoal_proto::model::{ConnectFault, FailureSummary, ServiceId, Timestamp, Workload};
 
 use crate::Sample;
 
@@ -54,6 +54,7 @@ pub struct RouteReading {
     pub url: String,
     /// Why the latest attempt to connect to a task has failed.
     pub connect_fault: Option<ConnectFault>,
+    pub failures: FailureSummary,
     /// The running total of the responses with status 429. The history does not store it.
     pub rate_limited: u64,
     /// The same for the responses with status 404 for pages that have worked before.

@@ -21,7 +21,7 @@ use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue, SET_COOKIE, TRANSFER_ENCO
 use hyper::upgrade::OnUpgrade;
 use hyper::{HeaderMap, Request, Response, StatusCode, Uri, Version};
 use hyper_util::rt::TokioIo;
-use shoal_proto::model::Side;
+use shoal_proto::model::{FailureKind, Side};
 use tokio::time::timeout_at;
 
 use crate::activity::OpenRequest;
@@ -67,6 +67,7 @@ impl Guard for Guards {
             && let Some(lease) = &self.lease
         {
             route.add_truncated();
+            lock(&route.failures).add(FailureKind::Truncated, None, Instant::now());
             lease.backend.counters.add_truncated();
         }
     }

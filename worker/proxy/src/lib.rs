@@ -19,6 +19,7 @@ mod connection;
 pub mod control;
 mod cors;
 mod etag;
+mod failures;
 mod forward;
 mod forward_auth;
 mod gauge;

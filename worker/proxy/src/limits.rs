@@ -131,6 +131,17 @@ pub(crate) const LONG_POLL_TIMEOUT: Duration = Duration::from_mins(10);
 pub(crate) const RECENT_REQUESTS: usize = 10;
 pub(crate) const RECENT_TIME: Duration = Duration::from_secs(300);
 
+/// A route's summary covers this many of its latest failures, each of about 100 bytes.
+pub(crate) const SUMMARIZED_FAILURES_MAX: usize = 20;
+/// Fewer failures may have their path in common by chance.
+pub(crate) const SUMMARIZED_FAILURES_MIN: usize = 3;
+/// The summary omits older failures, as the node's error rate does.
+pub(crate) const SUMMARIZED_FAILURE_AGE_MAX: Duration = Duration::from_mins(3);
+/// The summary's entries must cover this share of the failures. The rest may be a scanner's.
+pub(crate) const SUMMARIZED_PERCENT_MIN: usize = 80;
+/// A longer part of a path may be a secret, even if it has only letters.
+pub(crate) const PATH_WORD_BYTES_MAX: usize = 16;
+
 /// The bytes of a path or host in the access log.
 pub(crate) const LOG_TEXT_BYTES: usize = 256;
 

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use hyper::header::{ACCEPT, CONTENT_LENGTH, TRANSFER_ENCODING};
 use hyper::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
-use shoal_proto::model::ConnectFault;
+use shoal_proto::model::{ConnectFault, FailureKind, FailureSummary};
 
+use crate::failures::{Failures, request_name};
 use crate::limits::{
     ABANDONED_AFTER, ABANDONED_IN_SILENCE_AFTER, FORM_BYTES_MAX, LATENCY_BOUNDS_MS, LONG_POLL_TIMEOUT, RECENT_REQUESTS,
     RECENT_TIME, SILENCE_BEFORE_REQUEST,
@@ -53,6 +54,9 @@ pub struct Traffic {
     /// in a task's counters.
     #[serde(default)]
     pub lost_pages: u64,
+    /// It is empty in a task's counters.
+    #[serde(default)]
+    pub failures: FailureSummary,
 }
 
 /// The counters of one route or task. [`Traffic`] describes the fields.
@@ -72,6 +76,7 @@ pub(crate) struct Counters {
     latest: Mutex<VecDeque<(Instant, bool)>>,
     /// It stays empty in a task's counters.
     prompt_paths: Mutex<PromptPaths>,
+    pub(crate) failures: Mutex<Failures>,
 }
 
 impl Counters {
@@ -141,6 +146,7 @@ impl Counters {
             connect_fault: *lock(&self.connect_fault),
             rate_limited: self.rate_limited.load(Relaxed),
             lost_pages: self.lost_pages.load(Relaxed),
+            failures: lock(&self.failures).summary(Instant::now()),
             recent_requests: latest.len() as u64,
             recent_errors: latest.iter().filter(|(_, has_failed)| *has_failed).count() as u64,
         })
@@ -241,6 +247,12 @@ impl Record {
         lock(&route.prompt_paths).add_abandoned(PathId::new(&self.method, &self.url), self.start)
     }
 
+    fn add_failure(&self, kind: FailureKind, time: Duration) {
+        let Some(route) = &self.route else { return };
+        let request = request_name(&self.method, &self.url, &route.name);
+        lock(&route.failures).add(kind, request, self.start + time);
+    }
+
     /// Counts a request that took `time`, for its route and its task.
     pub(crate) fn count(&self, status: StatusCode, time: Duration) {
         for counters in self.counters() {
@@ -251,6 +263,9 @@ impl Record {
                 counters.abandoned.fetch_add(1, Relaxed);
                 counters.add_recent(self.start + time, true);
             }
+            self.add_failure(FailureKind::Abandoned, time);
+        } else if status.is_server_error() {
+            self.add_failure(FailureKind::Status(status.as_u16()), time);
         }
         // The proxy's own redirects and refusals, and other cancelled requests, are no measure of the tasks' health.
         let is_answer_of_task = self.task.is_some() && status != CLIENT_LEFT;

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_proto::model::{
-    AttachmentId, AttachmentSpec, HealthReport, NodeDescription, NodeId, PathFaults, ResourceReservations, Task,
-    TaskStatus, Timestamp, UserCommand, Workload,
+    AttachmentId, AttachmentSpec, FailureSummary, HealthReport, NodeDescription, NodeId, PathFaults,
+    ResourceReservations, Task, TaskStatus, Timestamp, UserCommand, Workload,
 };
 
 use crate::limits::{
@@ -117,6 +117,7 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
     for route in report.failing_routes.iter_mut() {
         truncate_text(&mut route.service);
         truncate_text(&mut route.url);
+        bound_failures(&mut route.failures);
     }
     for routes in [&mut report.rate_limited_routes, &mut report.routes_with_lost_pages] {
         routes.truncate(HEALTH_ENTRIES_MAX);
@@ -166,6 +167,15 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
         truncate_text(error);
     }
     report
+}
+
+/// A part of a list would misrepresent the failures, so an oversized summary is emptied.
+fn bound_failures(failures: &mut FailureSummary) {
+    let has_long_request = failures.requests.iter().any(|text| text.len() > STATUS_TEXT_BYTES);
+    let entries = failures.requests.len().max(failures.kinds.len());
+    if has_long_request || entries > FailureSummary::ENTRIES_MAX {
+        *failures = FailureSummary::default();
+    }
 }
 
 fn truncate_container_name(workload: &mut Workload) {

@@ -29,11 +29,11 @@ use shoal_manager_core::{Input, RequestId, SessionId};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Actor, ActorKind, AlertChannelSpec, AlertRequest, Availability, ControlError, ControlReply, ControlRequest,
-    Departure, FailingRoute, FailureAction, FillingDisk, HealthReport, HostPause, Id, MemoryKills, Meta, Mount,
-    MountKind, NodeDescription, NodeId, NodePressure, ProbeFault, ProbeFinding, ProblemId, ProblemRecord, ProblemState,
-    ProblemView, Release, ReleasePolicy, ReleaseTarget, RestartCondition, RevisionId, Role, Rotation, Rule,
-    STACK_LABEL, Sensitive, ServiceMode, ServiceSpec, Severity, StackSpecs, Task, TaskExit, TaskReason, TaskReport,
-    TaskState, TaskStatus, Timestamp, User, UserId, UserKey, Workload,
+    Departure, FailingRoute, FailureAction, FailureSummary, FillingDisk, HealthReport, HostPause, Id, MemoryKills,
+    Meta, Mount, MountKind, NodeDescription, NodeId, NodePressure, ProbeFault, ProbeFinding, ProblemId, ProblemRecord,
+    ProblemState, ProblemView, Release, ReleasePolicy, ReleaseTarget, RestartCondition, RevisionId, Role, Rotation,
+    Rule, STACK_LABEL, Sensitive, ServiceMode, ServiceSpec, Severity, StackSpecs, Task, TaskExit, TaskReason,
+    TaskReport, TaskState, TaskStatus, Timestamp, User, UserId, UserKey, Workload,
 };
 use shoal_syntax::access::{Rights, UserRole};
 
@@ -194,6 +194,7 @@ impl Swarm {
                 is_down: true,
                 is_ongoing: false,
                 connect_fault: None,
+                failures: FailureSummary::default(),
             });
         }
         self.host.input(Input::Health {
@@ -866,6 +867,7 @@ fn a_missing_report_resolves_nothing() {
             is_down: false,
             is_ongoing: false,
             connect_fault: None,
+            failures: FailureSummary::default(),
         }],
         ..HealthReport::default()
     });

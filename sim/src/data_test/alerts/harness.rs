@@ -8,9 +8,9 @@ use std::time::Duration;
 use shoal_manager_core::{Input, SessionId};
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    AlertChannelSpec, AlertRequest, Availability, ControlReply, ControlRequest, Departure, FailingRoute, HealthCheck,
-    HealthReport, Rollback, STACK_LABEL, Sensitive, ServiceId, ServiceMode, ServiceSpec, Severity, TaskState,
-    Timestamp, UpdateState,
+    AlertChannelSpec, AlertRequest, Availability, ControlReply, ControlRequest, Departure, FailingRoute,
+    FailureSummary, HealthCheck, HealthReport, Rollback, STACK_LABEL, Sensitive, ServiceId, ServiceMode, ServiceSpec,
+    Severity, TaskState, Timestamp, UpdateState,
 };
 
 use super::super::swarm::{MANAGERS, Swarm};
@@ -281,6 +281,7 @@ impl Harness {
             is_down: true,
             is_ongoing: false,
             connect_fault: None,
+            failures: FailureSummary::default(),
         });
         self.reported.clear();
     }

@@ -7,7 +7,7 @@ use shoal_history::{
     ContainerReading, Frame, NODE_SERIES, ProxyReading, Reading, Recorder, RouteReading, Sample, route_series,
     service_series,
 };
-use shoal_proto::model::{ConnectFault, HealthReport, Timestamp, Workload};
+use shoal_proto::model::{ConnectFault, FailureSummary, HealthReport, Timestamp, Workload};
 
 use crate::{START, service};
 
@@ -55,6 +55,7 @@ impl TestHost {
                 service_name: "web".into(),
                 url: "http://a".into(),
                 connect_fault: None,
+                failures: FailureSummary::default(),
                 rate_limited: 0,
                 lost_pages: 0,
                 totals: Sample::default(),

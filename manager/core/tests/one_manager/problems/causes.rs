@@ -5,10 +5,10 @@ use std::time::Duration;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    ActorKind, AlertRequest, Availability, ControlReply, ControlRequest, FailingRoute, HealthReport, Id, MountKind,
-    PathFaults, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RestartCondition, RevisionId, Rule,
-    ServiceMode, ServiceSpec, Severity, SilenceScope, StackSpecs, TaskExit, TaskState, TaskStatus, Timestamp,
-    UpdateOrder,
+    ActorKind, AlertRequest, Availability, ControlReply, ControlRequest, FailingRoute, FailureSummary, HealthReport,
+    Id, MountKind, PathFaults, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RestartCondition,
+    RevisionId, Rule, ServiceMode, ServiceSpec, Severity, SilenceScope, StackSpecs, TaskExit, TaskState, TaskStatus,
+    Timestamp, UpdateOrder,
 };
 
 use super::incidents::with_volume;
@@ -286,6 +286,7 @@ fn a_repaired_outage_leaves_no_warning() {
         is_down: false,
         is_ongoing: false,
         connect_fault: None,
+        failures: FailureSummary::default(),
     });
     // Only the node that has reported the outage can take that report back.
     swarm.host.input(Input::Health {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    ActorKind, ControlRequest, FailingRoute, FillingDisk, HealthReport, Mount, MountKind, NodePressure,
+    ActorKind, ControlRequest, FailingRoute, FailureSummary, FillingDisk, HealthReport, Mount, MountKind, NodePressure,
     RestartCondition, Rule, ServiceSpec, Severity, TaskReport, TaskState, TaskStatus,
 };
 
@@ -26,6 +26,7 @@ fn report_rate(swarm: &mut Swarm) {
             is_down: false,
             is_ongoing: false,
             connect_fault: None,
+            failures: FailureSummary::default(),
         }],
         ..HealthReport::default()
     });
@@ -306,6 +307,7 @@ fn the_error_rate_that_a_removed_node_leaves_gets_no_message() {
             is_down: false,
             is_ongoing: false,
             connect_fault: None,
+            failures: FailureSummary::default(),
         };
         swarm.host.input(Input::Health {
             node: node(),

@@ -8,8 +8,8 @@ use shoal_manager_core::alerts::{Planner, Standing};
 use shoal_manager_core::problems::without_leader;
 use shoal_manager_core::{Input, explain};
 use shoal_proto::model::{
-    ActorKind, AlertChannelSpec, AlertRequest, ControlRequest, FailingRoute, HealthReport, HostPause, Id, Mount,
-    MountKind, NodePressure, PathFaults, ProbeFault, ProbeFinding, ProblemRecord, Release, ReleasePolicy,
+    ActorKind, AlertChannelSpec, AlertRequest, ControlRequest, FailingRoute, FailureSummary, HealthReport, HostPause,
+    Id, Mount, MountKind, NodePressure, PathFaults, ProbeFault, ProbeFinding, ProblemRecord, Release, ReleasePolicy,
     ReleaseTarget, RestartCondition, RevisionId, Rule, Sensitive, ServiceMode, ServiceSpec, Severity, SilenceScope,
     StackSpecs, TaskReport, TaskState, TaskStatus, VolumeReport, Workload, container_id, short_container_id,
 };
@@ -886,6 +886,7 @@ fn a_steady_error_rate_near_one_half_gives_one_message() {
             is_down: false,
             is_ongoing: false,
             connect_fault: None,
+            failures: FailureSummary::default(),
         });
         swarm.report(report);
         swarm.wait(400);

@@ -1,9 +1,9 @@
 //! The alert of a failing site or task names the known error in its log.
 
 use shoal_proto::model::{
-    ControlRequest, FailingRoute, HealthReport, LoggedError, MountFault, MountFaultKind, NetworkSpec, ProbeFault,
-    ProbeFinding, Problem, ServiceMode, TaskActivity, TaskExit, TaskLoad, TaskState, TaskStatus, Timestamp, Ulimit,
-    UserCommand,
+    ControlRequest, FailingRoute, FailureSummary, HealthReport, LoggedError, MountFault, MountFaultKind, NetworkSpec,
+    ProbeFault, ProbeFinding, Problem, ServiceMode, TaskActivity, TaskExit, TaskLoad, TaskState, TaskStatus, Timestamp,
+    Ulimit, UserCommand,
 };
 
 use super::advice::probed;
@@ -199,6 +199,7 @@ fn no_node_is_suspected_if_the_tasks_on_others_fail_too() {
             is_down,
             is_ongoing: false,
             connect_fault: None,
+            failures: FailureSummary::default(),
         });
         send(&mut swarm, of_manager);
         let (_, of_worker) = report(&swarm, worker(), error_on_worker);

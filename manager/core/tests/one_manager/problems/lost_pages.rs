@@ -1,6 +1,6 @@
 //! A route on which pages that have worked give status 404.
 
-use shoal_proto::model::{FailingRoute, HealthReport, ServiceSpec, Severity};
+use shoal_proto::model::{FailingRoute, FailureSummary, HealthReport, ServiceSpec, Severity};
 
 use super::causes::expect;
 use super::{OTHER_SITE, SITE, Swarm, in_stack, service, with_routes};
@@ -90,6 +90,7 @@ fn a_few_earlier_errors_do_not_clear_a_release_of_an_outage() {
         is_down: false,
         is_ongoing: false,
         connect_fault: None,
+        failures: FailureSummary::default(),
     };
     swarm.report(HealthReport {
         failing_routes: vec![errors],

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    ControlRequest, FailingRoute, HealthReport, Id, LoadReport, ProbeFault, ProbeFinding, ProbeVerdict, Release,
-    ReleasePolicy, ReleaseTarget, RevisionId, RevisionState, Rule, SecretOrConfigId, SecretOrConfigKind, ServiceSpec,
-    StackSpecs,
+    ControlRequest, FailingRoute, FailureSummary, HealthReport, Id, LoadReport, ProbeFault, ProbeFinding, ProbeVerdict,
+    Release, ReleasePolicy, ReleaseTarget, RevisionId, RevisionState, Rule, SecretOrConfigId, SecretOrConfigKind,
+    ServiceSpec, StackSpecs,
 };
 
 use super::advice::probed;
@@ -130,6 +130,7 @@ fn a_release_that_breaks_its_site_is_reverted() {
             is_down: true,
             is_ongoing: false,
             connect_fault: None,
+            failures: FailureSummary::default(),
         }],
         ..HealthReport::default()
     });

@@ -1,6 +1,6 @@
 //! A site that fails again while it recovers gets a new message only if it fails for another reason.
 
-use shoal_proto::model::{FailingRoute, HealthReport, LoggedError, Rule, ServiceSpec, Severity};
+use shoal_proto::model::{FailingRoute, FailureSummary, HealthReport, LoggedError, Rule, ServiceSpec, Severity};
 
 use super::logged_errors::{failing_swarm, report_failure};
 use super::waits::send;
@@ -27,6 +27,7 @@ fn report_rate(swarm: &mut Swarm, error_percent: u8, is_ongoing: bool) {
         is_down: false,
         is_ongoing,
         connect_fault: None,
+        failures: FailureSummary::default(),
     });
     send(swarm, report);
 }

@@ -6,9 +6,10 @@ use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use shoal_manager_core::Input;
 use shoal_manager_core::problems::without_leader;
 use shoal_proto::model::{
-    ActorKind, Availability, ConnectFault, ControlRequest, DiskFault, EndpointMode, FailingRoute, HealthReport,
-    IpamConfig, Mount, MountKind, NetworkAttachmentSpec, NetworkSpec, NodeId, PathFaults, ProbeFault, ProbeFinding,
-    ReleasePolicy, RestartCondition, Rollback, Rule, SecretOrConfigKind, ServiceMode, ServiceSpec, UpdateOrder,
+    ActorKind, Availability, ConnectFault, ControlRequest, DiskFault, EndpointMode, FailingRoute, FailureSummary,
+    HealthReport, IpamConfig, Mount, MountKind, NetworkAttachmentSpec, NetworkSpec, NodeId, PathFaults, ProbeFault,
+    ProbeFinding, ReleasePolicy, RestartCondition, Rollback, Rule, SecretOrConfigKind, ServiceMode, ServiceSpec,
+    UpdateOrder,
 };
 
 use super::advice::probed;
@@ -165,6 +166,7 @@ fn a_warning_about_errors_waits_despite_a_short_alert_delay() {
             is_down: false,
             is_ongoing: false,
             connect_fault: None,
+            failures: FailureSummary::default(),
         }],
         ..HealthReport::default()
     });
@@ -724,6 +726,7 @@ fn error_rate(error_percent: u8, is_down: bool) -> HealthReport {
             is_down,
             is_ongoing: false,
             connect_fault: None,
+            failures: FailureSummary::default(),
         }],
         ..HealthReport::default()
     }

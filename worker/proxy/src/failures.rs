@@ -1,0 +1,183 @@
+//! Remembers a route's latest failures, and finds what they have in common, so that an alert can say which requests fail
+//! and how.
+//!
+//! The summary reaches people who may not read the access log. It therefore has only the first word of each path.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Instant;
+
+use hyper::Method;
+use shoal_proto::model::{FailureKind, FailureSummary};
+
+use crate::limits::{
+    PATH_WORD_BYTES_MAX, SUMMARIZED_FAILURE_AGE_MAX, SUMMARIZED_FAILURES_MAX, SUMMARIZED_FAILURES_MIN,
+    SUMMARIZED_PERCENT_MIN,
+};
+
+/// A client can invent other methods, and so write any word into an alert.
+const NAMED_METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
+
+/// The segments that precede the first word of an API's path, as in `/api/v1/orders`.
+const API_PREFIXES: [&str; 4] = ["api", "v1", "v2", "v3"];
+
+#[derive(Debug, Default)]
+pub(crate) struct Failures {
+    /// The oldest comes first.
+    latest: VecDeque<Failure>,
+}
+
+#[derive(Debug)]
+struct Failure {
+    at: Instant,
+    kind: FailureKind,
+    request: Option<String>,
+}
+
+impl Failures {
+    /// `request` is the result of [`request_name`], if the request is still known.
+    pub(crate) fn add(&mut self, kind: FailureKind, request: Option<String>, at: Instant) {
+        if self.latest.len() == SUMMARIZED_FAILURES_MAX {
+            self.latest.pop_front();
+        }
+        self.latest.push_back(Failure { at, kind, request });
+    }
+
+    pub(crate) fn summary(&mut self, now: Instant) -> FailureSummary {
+        self.latest
+            .retain(|failure| now.duration_since(failure.at) < SUMMARIZED_FAILURE_AGE_MAX);
+        let total = self.latest.len();
+        if total < SUMMARIZED_FAILURES_MIN {
+            return FailureSummary::default();
+        }
+        let requests = self.latest.iter().filter_map(|failure| failure.request.clone());
+        let kinds = self.latest.iter().map(|failure| failure.kind);
+        FailureSummary {
+            requests: most_common(requests, total),
+            kinds: most_common(kinds, total),
+        }
+    }
+}
+
+/// Returns the fewest values that account for most of `total` failures, or none if that takes too many.
+fn most_common<T: Ord>(values: impl Iterator<Item = T>, total: usize) -> BTreeSet<T> {
+    let mut counts: BTreeMap<T, usize> = BTreeMap::new();
+    for value in values {
+        *counts.entry(value).or_default() += 1;
+    }
+    // A value that occurs once is no pattern.
+    let mut repeated: Vec<(T, usize)> = counts.into_iter().filter(|(_, count)| *count > 1).collect();
+    repeated.sort_by_key(|(_, count)| Reverse(*count));
+    let mut chosen = BTreeSet::new();
+    let mut covered = 0;
+    for (value, count) in repeated.into_iter().take(FailureSummary::ENTRIES_MAX) {
+        chosen.insert(value);
+        covered += count;
+        if covered * 100 >= total * SUMMARIZED_PERCENT_MIN {
+            return chosen;
+        }
+    }
+    BTreeSet::new()
+}
+
+/// Returns the method and the path up to its first word after the route's own path, such as `GET /shop/orders/*`.
+/// Returns `None` for an unusual method, or if the path has no such word.
+pub(crate) fn request_name(method: &Method, url: &str, route_url: &str) -> Option<String> {
+    if !NAMED_METHODS.contains(&method.as_str()) {
+        return None;
+    }
+    let mut of_route = path_segments(route_url);
+    let mut of_request = path_segments(url).peekable();
+    let mut named = Vec::new();
+    while let Some(segment) = of_request.next_if(|segment| of_route.next() == Some(segment)) {
+        named.push(segment);
+    }
+    for prefix in API_PREFIXES {
+        named.extend(of_request.next_if_eq(&prefix));
+    }
+    if let Some(segment) = of_request.next() {
+        if !is_word(segment) {
+            return None;
+        }
+        named.push(segment);
+    }
+    if of_request.next().is_some() {
+        named.push("*");
+    }
+    Some(format!("{method} /{}", named.join("/")))
+}
+
+fn path_segments(url: &str) -> impl Iterator<Item = &str> {
+    // The scheme and the host come first.
+    url.split('/').filter(|segment| !segment.is_empty()).skip(2)
+}
+
+/// IDs and tokens have digits or capitals, or are long.
+fn is_word(segment: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || b"-_.".contains(&byte);
+    segment.len() <= PATH_WORD_BYTES_MAX && segment.bytes().all(is_plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ERROR: FailureKind = FailureKind::Status(500);
+
+    fn add(failures: &mut Failures, count: usize, kind: FailureKind, request: &str, at: Instant) {
+        for _ in 0..count {
+            failures.add(kind, Some(request.to_owned()), at);
+        }
+    }
+
+    #[test]
+    fn a_request_is_named_without_ids_or_secrets() {
+        for (route_path, path, expected) in [
+            ("", "/", Some("GET /")),
+            ("", "/orders/", Some("GET /orders")),
+            ("", "/checkout.php", Some("GET /checkout.php")),
+            ("", "/hooks/opensesame", Some("GET /hooks/*")),
+            ("", "/api/v1/orders/7/items", Some("GET /api/v1/orders/*")),
+            ("/Shop2", "/Shop2/cart/7", Some("GET /Shop2/cart/*")),
+            ("", "/a7f3c9", None),
+            ("", "/correcthorsebatterystaple", None),
+            ("", "/`reboot`", None),
+        ] {
+            let url = format!("https://shop.test{path}");
+            let name = request_name(&Method::GET, &url, &format!("https://*.test{route_path}"));
+            assert_eq!(name.as_deref(), expected, "{path}");
+        }
+        let invented = Method::from_bytes(b"CALL-ME").unwrap();
+        assert_eq!(request_name(&invented, "https://shop.test/", "https://shop.test"), None);
+    }
+
+    #[test]
+    fn the_summary_has_what_most_failures_share() {
+        let now = Instant::now();
+        let mut failures = Failures::default();
+        add(&mut failures, 2, ERROR, "POST /orders", now);
+        assert_eq!(failures.summary(now), FailureSummary::default(), "they are too few");
+
+        add(&mut failures, 8, ERROR, "POST /orders", now);
+        add(&mut failures, 2, FailureKind::Abandoned, "GET /admin", now);
+        let summary = failures.summary(now);
+        assert_eq!(summary.requests, BTreeSet::from(["POST /orders".to_owned()]));
+        assert_eq!(summary.kinds, BTreeSet::from([ERROR]));
+
+        let later = now + SUMMARIZED_FAILURE_AGE_MAX;
+        assert_eq!(failures.summary(later), FailureSummary::default());
+    }
+
+    #[test]
+    fn no_request_is_named_if_many_fail() {
+        let now = Instant::now();
+        let mut failures = Failures::default();
+        for request in ["GET /", "GET /cart", "GET /help", "GET /news", "GET /search"].repeat(100) {
+            add(&mut failures, 1, FailureKind::Abandoned, request, now);
+        }
+        let summary = failures.summary(now);
+        assert!(summary.requests.is_empty());
+        assert_eq!(summary.kinds, BTreeSet::from([FailureKind::Abandoned]));
+        assert_eq!(failures.latest.len(), SUMMARIZED_FAILURES_MAX);
+    }
+}
