@@ -14,6 +14,7 @@ mod dependencies;
 mod disks;
 mod domains;
 mod entry;
+mod error_rates;
 mod error_remedies;
 mod events;
 mod excuses;

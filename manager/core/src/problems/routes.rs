@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use shoal_proto::model::{
-    ConnectFault, NodeId, NodeState, ProbeFault, ProblemSubject, Route, Rule, Service, ServiceId, Severity,
-    SubjectKind, TaskState, Timestamp,
+    ProbeFault, ProblemSubject, Route, Rule, Service, ServiceId, Severity, SubjectKind, TaskState, Timestamp,
 };
 use shoal_syntax::label::ROUTE_CERTIFICATE;
 
 use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, sentence, subject};
 use super::dependencies::{Dependencies, route_suspects, without_tasks};
+use super::error_rates::{ErrorRate, describe_rate, highest_error_rate, mean_error_percent};
 use super::error_remedies::with_remedy;
 use super::route_causes::{disk_suspects, likely_cause, short_timeout};
 use super::route_labels::removed_certificate;
@@ -200,21 +200,6 @@ fn has_warning(tables: &Tables, url: &str) -> bool {
     record.is_some_and(|record| record.end.is_none() && record.problem.severity == Severity::Warning)
 }
 
-/// Returns the mean of the proxies at which the route has errors. If only some pages fail, one proxy's rate varies with
-/// the pages that it happens to get.
-fn mean_error_percent(check: &Check<'_>, url: &str) -> usize {
-    let routes = check
-        .observed
-        .reports
-        .values()
-        .flat_map(|report| &report.failing_routes);
-    let percentages: Vec<usize> = routes
-        .filter(|route| route.url == url)
-        .map(|route| route.error_percent.into())
-        .collect();
-    percentages.iter().sum::<usize>() / percentages.len().max(1)
-}
-
 /// Finds the visitors who do not reach a service that works.
 fn check_working_route(check: &mut Check<'_>, service: &Service, url: &str) {
     // Without a task, no probe is sent. A quiet site then has no errors, although it is down.
@@ -234,39 +219,6 @@ fn lacks_running_task(tables: &Tables, service: &Service) -> bool {
     let mut tasks = tables.service_tasks(service.id);
     let should_run = !service.is_asleep() && without_tasks(service).is_none();
     should_run && !tasks.any(|task| is_live(task) && task.status.state == TaskState::Running)
-}
-
-fn describe_rate(tables: &Tables, rate: ErrorRate) -> String {
-    let node = node_name(tables, rate.node);
-    // The percentage includes the requests from before an outage.
-    let share = if rate.is_down && rate.percent < 100 {
-        "most or all requests".to_owned()
-    } else {
-        format!("{}% of the requests in the last 3 minutes", rate.percent)
-    };
-    if let Some(reason) = rate.connect_fault.and_then(describe_connect_fault) {
-        return format!("At the proxy on {node}, {share} fail. {reason}");
-    }
-    format!(
-        "At the proxy on {node}, {share} get a 5xx status, an incomplete response, or no answer before the \
-         visitor gives up."
-    )
-}
-
-fn describe_connect_fault(fault: ConnectFault) -> Option<&'static str> {
-    match fault {
-        ConnectFault::Refused => Some(
-            "A running task refuses connections on the route's port, as when its server has exited and the script that \
-             started it has not.",
-        ),
-        ConnectFault::ExpiredCertificate => Some("The certificate that a task presents to the proxy has expired."),
-        ConnectFault::UntrustedCertificate => Some(
-            "A task presents a certificate that lacks the name in shoal.route.task-tls, is not from the CA in \
-             shoal.route.task-ca, or is not valid yet.",
-        ),
-        ConnectFault::Handshake => Some("The TLS handshake with a task fails, as when it serves plain HTTP."),
-        ConnectFault::Unknown => None,
-    }
 }
 
 /// Relates the errors to full or failed disks and blocked overlay ports where the site or its servers run, and
@@ -366,37 +318,6 @@ fn with_details(advice: &str, service: &Service, url: &str) -> String {
 /// Returns the command in backticks. A name stands in for a wildcard, which a shell would expand.
 fn explain_command(url: &str) -> String {
     format!("`shoal explain {}`", url.replacen("://*", "://any", 1))
-}
-
-/// What one node reports about a route. The worse of two is the greater.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct ErrorRate {
-    is_down: bool,
-    is_ongoing: bool,
-    percent: u8,
-    connect_fault: Option<ConnectFault>,
-    node: NodeId,
-}
-
-fn highest_error_rate(check: &mut Check<'_>, url: &str) -> Option<ErrorRate> {
-    let tables = check.tables;
-    let mut highest = None;
-    for node in tables.nodes().filter(|node| node.status.state == NodeState::Ready) {
-        check.work += 1;
-        let Some(report) = check.report(node.id, &[Rule::RouteErrors]) else {
-            continue;
-        };
-        for route in report.failing_routes.iter().filter(|route| route.url == url) {
-            highest = highest.max(Some(ErrorRate {
-                is_down: route.is_down,
-                is_ongoing: route.is_ongoing,
-                percent: route.error_percent,
-                connect_fault: route.connect_fault,
-                node: node.id,
-            }));
-        }
-    }
-    highest
 }
 
 /// Returns `None` if the host has no route.
