@@ -1,10 +1,12 @@
 //! Finds and describes the failed requests of a route's visitors. `routes` combines them with the results of its probes.
 
-use shoal_proto::model::{ConnectFault, NodeId, NodeState, Rule};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use shoal_proto::model::{ConnectFault, FailingRoute, FailureKind, FailureSummary, Node, NodeId, NodeState, Rule};
 
 use super::check::Check;
 use crate::names::node_name;
-use crate::store::Tables;
 
 /// What one node reports about a route. The worse of two is the greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,36 +39,87 @@ pub(super) fn highest_error_rate(check: &mut Check<'_>, url: &str) -> Option<Err
     highest
 }
 
+/// Returns the reports of the route from the ready nodes at which it has errors.
+fn reports<'a>(check: &Check<'a>, url: &str) -> Vec<(NodeId, &'a FailingRoute)> {
+    let mut found = Vec::new();
+    for (node, report) in &check.observed.reports {
+        let is_ready = |node: &Arc<Node>| node.status.state == NodeState::Ready;
+        if let Some(route) = report.failing_routes.iter().find(|route| route.url == url)
+            && check.tables.node(*node).is_some_and(is_ready)
+        {
+            found.push((*node, route));
+        }
+    }
+    found
+}
+
 /// Returns the mean of the proxies at which the route has errors. If only some pages fail, one proxy's rate varies with
 /// the pages that it happens to get.
 pub(super) fn mean_error_percent(check: &Check<'_>, url: &str) -> usize {
-    let routes = check
-        .observed
-        .reports
-        .values()
-        .flat_map(|report| &report.failing_routes);
-    let percentages: Vec<usize> = routes
-        .filter(|route| route.url == url)
-        .map(|route| route.error_percent.into())
-        .collect();
-    percentages.iter().sum::<usize>() / percentages.len().max(1)
+    let reports = reports(check, url);
+    let sum: usize = reports.iter().map(|(_, route)| usize::from(route.error_percent)).sum();
+    sum / reports.len().max(1)
 }
 
-pub(super) fn describe_rate(tables: &Tables, rate: ErrorRate) -> String {
-    let node = node_name(tables, rate.node);
+/// Combines the summaries of the proxies that have had enough failures for one.
+fn common_failures(check: &Check<'_>, url: &str) -> FailureSummary {
+    let mut common = FailureSummary::default();
+    let mut are_requests_varied = false;
+    for (_, route) in reports(check, url) {
+        let FailureSummary { requests, kinds } = &route.failures;
+        are_requests_varied |= requests.is_empty() && !kinds.is_empty();
+        common.requests.extend(requests.iter().cloned());
+        common.kinds.extend(kinds);
+    }
+    if are_requests_varied || common.requests.len() > FailureSummary::ENTRIES_MAX {
+        common.requests.clear();
+    }
+    if common.kinds.len() > FailureSummary::ENTRIES_MAX {
+        common.kinds.clear();
+    }
+    common
+}
+
+/// Returns whether the route's failures are mostly requests that get no answer.
+pub(super) fn do_requests_hang(check: &Check<'_>, url: &str) -> bool {
+    common_failures(check, url).kinds == BTreeSet::from([FailureKind::Abandoned])
+}
+
+/// `rate` is the worst report.
+pub(super) fn describe_rate(check: &Check<'_>, url: &str, rate: ErrorRate) -> String {
+    // The name of one node among several would make the reader suspect that node.
+    let (place, bound) = match reports(check, url).len() {
+        0 | 1 => (format!("At the proxy on {}", node_name(check.tables, rate.node)), ""),
+        count => (format!("At the proxies of {count} nodes"), "up to "),
+    };
     // The percentage includes the requests from before an outage.
     let share = if rate.is_down && rate.percent < 100 {
         "most or all requests".to_owned()
     } else {
-        format!("{}% of the requests in the last 3 minutes", rate.percent)
+        format!("{bound}{}% of the requests in the last 3 minutes", rate.percent)
     };
     if let Some(reason) = rate.connect_fault.and_then(describe_connect_fault) {
-        return format!("At the proxy on {node}, {share} fail. {reason}");
+        return format!("{place}, {share} fail. {reason}");
     }
-    format!(
-        "At the proxy on {node}, {share} get a 5xx status, an incomplete response, or no answer before the \
-         visitor gives up."
-    )
+    let FailureSummary { requests, kinds } = common_failures(check, url);
+    let mut text = format!("{place}, {share} get {}.", describe_kinds(&kinds));
+    if !rate.is_down && !requests.is_empty() {
+        text += &format!(" Most of those are {}.", Vec::from_iter(requests).join(" or "));
+    }
+    text
+}
+
+fn describe_kinds(kinds: &BTreeSet<FailureKind>) -> String {
+    if kinds.is_empty() {
+        return "a 5xx status, an incomplete response, or no answer before the visitor gives up".to_owned();
+    }
+    let describe = |kind: &FailureKind| match kind {
+        FailureKind::Status(status) => format!("status {status}"),
+        FailureKind::Abandoned => "no answer before the visitor gives up".to_owned(),
+        FailureKind::Truncated => "a response that the task breaks off".to_owned(),
+    };
+    let descriptions: Vec<String> = kinds.iter().map(describe).collect();
+    descriptions.join(" or ")
 }
 
 fn describe_connect_fault(fault: ConnectFault) -> Option<&'static str> {

@@ -14,6 +14,7 @@ use super::dependencies::{
     without_tasks,
 };
 use super::disks;
+use super::error_rates::do_requests_hang;
 use super::expired_secrets::expired_certificate;
 use super::other_changes::{
     change_before, change_besides_restart, job_on_same_files, job_with_lock, replaced_container,
@@ -151,7 +152,7 @@ pub(super) fn likely_cause(
             leads.extend(change_or_command(check, service, dependencies, fault, onset, &evidence));
         }
         if evidence.leads.is_empty() {
-            add_guesses(&mut leads, tables, service, url, dependencies, fault);
+            add_guesses(&mut leads, check, service, url, dependencies, fault);
         }
         leads.extend(evidence.leads);
     }
@@ -209,7 +210,7 @@ impl Evidence {
         let mut logged = logged_cause(check, service, &servers, onset);
         // A wait names the server that does not answer, and a program that fails with an exception does not hang.
         let is_waiting = matches!(activity, Activity::Waiting(..));
-        let hangs = fault == Some(ProbeFault::Timeout);
+        let hangs = symptom(check, url, fault) == Some(ProbeFault::Timeout);
         logged.take_if(|logged| {
             let adds_nothing_to_wait = matches!(
                 logged.error,
@@ -225,7 +226,7 @@ impl Evidence {
             // A database ends these queries by itself, so its sessions would show nothing.
             Activity::Waiting(..) if matches!(error, Some(LoggedError::Deadlock | LoggedError::DatabaseLimit)) => {}
             Activity::Waiting(cause, fix) => leads.push((cause, fix)),
-            Activity::Busy if fault == Some(ProbeFault::Timeout) => leads.push(for_busy_site(service, url)),
+            Activity::Busy if hangs => leads.push(for_busy_site(service, url)),
             Activity::Stuck(..) | Activity::Busy | Activity::Unknown => {}
         }
         let has_faulty_mount = lock.is_some() || mount_fault.is_some();
@@ -244,6 +245,14 @@ impl Evidence {
             faulty_server,
         }
     }
+}
+
+/// Returns the probe's fault. Without one, visitors who get no answer count as a probe that times out.
+fn symptom(check: &Check<'_>, url: &str, fault: Option<ProbeFault>) -> Option<ProbeFault> {
+    if fault.is_none() && do_requests_hang(check, url) {
+        return Some(ProbeFault::Timeout);
+    }
+    fault
 }
 
 /// Returns whether a command in the site's task, or in that of one of its servers, commonly causes the error.
@@ -343,13 +352,14 @@ fn missing_files(check: &Check<'_>, service: &Service, status: u16, onset: Times
 /// Adds the general advice for the kind of failure, and names a sign-in service that may be at fault.
 fn add_guesses(
     leads: &mut Vec<(String, String)>,
-    tables: &Tables,
+    check: &Check<'_>,
     service: &Service,
     url: &str,
     dependencies: &Dependencies<'_>,
     fault: Option<ProbeFault>,
 ) {
-    let (cause, fix) = for_symptom(tables, service, dependencies, fault);
+    let tables = check.tables;
+    let (cause, fix) = for_symptom(tables, service, dependencies, symptom(check, url, fault));
     // Its cause is only a guess, which would distract from the others.
     let cause = if leads.is_empty() { cause } else { String::new() };
     // Without a probe, the leader does not know whether the site or its sign-in service has failed.

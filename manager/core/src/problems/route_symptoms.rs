@@ -290,7 +290,7 @@ fn unexplained(service: &Service, needed: &[&Service], fault: Option<ProbeFault>
             );
             vec![restart, wait, overload]
         }
-        // The visitors' error rate does not tell an error from a hang.
+        // Some of the visitors' requests may get errors, while others hang.
         None => {
             let pages = format!("{} shows which pages fail.", failed_requests_command(name));
             vec![read, pages, restart]

@@ -90,7 +90,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     }
     let symptom = match (&probe, error_rate) {
         (Some(probe), _) => probe.cause.clone(),
-        (None, Some(rate)) => describe_rate(tables, rate),
+        (None, Some(rate)) => describe_rate(check, url, rate),
         (None, None) if is_known_down => String::new(),
         (None, None) => return check_working_route(check, service, url),
     };

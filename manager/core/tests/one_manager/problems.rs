@@ -6,6 +6,7 @@ mod causes;
 mod coincidences;
 mod domains;
 mod excerpts;
+mod failed_requests;
 mod fixes;
 mod incidents;
 mod logged_errors;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use shoal_proto::model::{CanaryRoute, ConnectFault, LoadReport, ServiceRecord, Share, Version};
+use shoal_proto::model::{CanaryRoute, ConnectFault, FailureKind, LoadReport, ServiceRecord, Share, Version};
 use shoal_proxy::control::ProxyRequest;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -285,6 +285,20 @@ async fn a_session_keeps_its_version_and_does_not_begin_with_an_error() {
     task.head().await;
     task.write("HTTP/1.1 500 Failed\nContent-Length: 0\n\n").await;
     assert_eq!((number, client.response(500).await.contains("Set-Cookie")), (2, false));
+}
+
+#[tokio::test]
+async fn a_route_reports_which_requests_fail() {
+    let mut proxy = Proxy::start("http://shop.test").await;
+    proxy.set_service(1, "http://shop.test", &[3]).await;
+    for order in 1..=3 {
+        let path = format!("/orders/{order}?token=secret");
+        proxy.answered(&get(&path, ""), 502).await;
+    }
+    let stats = proxy.channel.call(&ProxyRequest::Stats).await.unwrap();
+    let failures = &stats.routes[0].failures;
+    assert_eq!(Vec::from_iter(&failures.requests), ["GET /orders/*"]);
+    assert_eq!(Vec::from_iter(&failures.kinds), [&FailureKind::Status(502)]);
 }
 
 #[tokio::test]
