@@ -166,11 +166,7 @@ pub(super) fn repository_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, 
                  missing files back, or {elsewhere}."
             ))
         }
-        None if is_damaged(record) => Some(format!(
-            "New backups would reuse the damaged files. Rename the repository in its storage, which keeps its intact \
-             backups, and create an empty repository with {}.",
-            restic("init")?
-        )),
+        None if is_damaged(record) => damage_advice(slot, record, uses_default),
         Some(BackupFailure::Locked) => unlock(),
         None if retention_error(record).is_some_and(|error| error.contains(LOCKED)) => unlock(),
         Some(
@@ -182,6 +178,15 @@ pub(super) fn repository_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, 
         )
         | None => None,
     }
+}
+
+/// Returns the advice for a repository in which a verification has found damage.
+pub(super) fn damage_advice(slot: &BackedUpSlot<'_>, record: &BackupRecord, uses_default: bool) -> Option<String> {
+    Some(format!(
+        "New backups would reuse the damaged files. Rename the repository in its storage, which keeps its intact \
+         backups, and create an empty repository with {}.",
+        restic_command(slot, record, uses_default, "init")?
+    ))
 }
 
 /// Returns a clause with the command that runs restic on the repository, with the password that Shoal uses for it.

@@ -15,8 +15,8 @@ use super::backup_advice::{
     LOCK_REMOVAL, SEE_STATUS, WRONG_PASSWORD, backup_advice, is_restic_broken, repetition_advice,
 };
 use super::backup_failures::{
-    BackupFailure, describe_command_exit, describe_freeze_limit, for_missing_service_repositories, freeze_advice,
-    is_damaged, repository_advice,
+    BackupFailure, damage_advice, describe_command_exit, describe_freeze_limit, for_missing_service_repositories,
+    freeze_advice, is_damaged, repository_advice,
 };
 use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, sentence, subject};
 use super::error_remedies::{remedy_in, with_remedy};
@@ -242,8 +242,12 @@ pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
         && !add_intact_copy_problem(check, &problem)
     {
         let record = problem.record;
+        let activity = problem.activity;
         add_copy_problem(check, service, problem);
         if let Some(finding) = check.findings.last_mut() {
+            if activity == Activity::Backup {
+                add_earlier_damage(tables, finding, record);
+            }
             intact_copies::announce_failure_after_shrink(tables, finding, record);
         }
     }
@@ -358,7 +362,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     let is_cancelled = fault == Some(BackupFault::Cancelled);
     let failure = BackupFailure::of(record, activity);
     let title = format!("The {copy} of {owner} {state}");
-    let uses_default = slot.has_default_backups() || (service.is_empty() && default_backups::is_enabled(tables));
+    let uses_default = uses_default_backups(&slot, record);
 
     let may_name_other_services = may_name_other_services(&slot, service);
     let cause = match &failure {
@@ -428,6 +432,30 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
             .suspects
             .extend(disk_suspects(&slot, observed, record, activity));
     }
+}
+
+fn uses_default_backups(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> bool {
+    slot.has_default_backups() || (record.service.is_empty() && default_backups::is_enabled(slot.tables))
+}
+
+/// Names the damage of a repository whose backup has since failed on the node. The repair of that failure alone would
+/// add backups to the damaged repository.
+fn add_earlier_damage(tables: &Tables, finding: &mut Finding, record: &BackupRecord) {
+    let has_failed_on_node = matches!(
+        BackupFailure::of(record, Activity::Backup),
+        Some(
+            BackupFailure::Command(_) | BackupFailure::FreezeLimit | BackupFailure::OtherData | BackupFailure::Other(_)
+        )
+    );
+    let slot = BackedUpSlot::new(tables, record);
+    if !has_failed_on_node || !is_damaged(record) || may_name_other_services(&slot, &record.service) {
+        return;
+    }
+    let advice = damage_advice(&slot, record, uses_default_backups(&slot, record));
+    finding.add_likely_cause(
+        "The last verification found the repository damaged, and a backup has failed too.",
+        &advice.unwrap_or_default(),
+    );
 }
 
 /// Groups the default backups that have this class of failure into one message.

@@ -769,6 +769,16 @@ fn a_damaged_repository_is_replaced_before_the_next_backup() {
     swarm.assert_outage("is damaged");
     let fix = &swarm.announced()[0].problem.fix;
     assert!(fix.split('`').nth(1).unwrap().ends_with("shop_db init)"), "{fix}");
+
+    request(&mut swarm, BackupAction::Backup);
+    swarm.wait(5);
+    let error = "the command before the snapshot exited with code 1: \"\"";
+    end_jobs(&mut swarm, Err(error.to_owned()));
+    swarm.wait(400);
+    let problem = &swarm.announced()[0].problem;
+    assert!(problem.cause.contains("exited with code 1"), "{problem:?}");
+    assert!(problem.cause.contains("repository damaged"), "{problem:?}");
+    assert!(problem.fix.contains("shop_db init)"), "{problem:?}");
 }
 
 #[test]
