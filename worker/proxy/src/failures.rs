@@ -11,15 +11,15 @@ use hyper::Method;
 use shoal_proto::model::{FailureKind, FailureSummary};
 
 use crate::limits::{
-    PATH_WORD_BYTES_MAX, SUMMARIZED_FAILURE_AGE_MAX, SUMMARIZED_FAILURES_MAX, SUMMARIZED_FAILURES_MIN,
-    SUMMARIZED_PERCENT_MIN,
+    PATH_PREFIXES_MAX, PATH_WORD_BYTES_MAX, SUMMARIZED_FAILURE_AGE_MAX, SUMMARIZED_FAILURES_MAX,
+    SUMMARIZED_FAILURES_MIN, SUMMARIZED_PERCENT_MIN,
 };
 
 /// A client can invent other methods, and so write any word into an alert.
 const NAMED_METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
-/// The segments that precede the first word of an API's path, as in `/api/v1/orders`.
-const API_PREFIXES: [&str; 4] = ["api", "v1", "v2", "v3"];
+/// A dot before anything else could make a person's name, or a domain that chats turn into a link.
+const NAMED_EXTENSIONS: [&str; 6] = [".php", ".html", ".json", ".xml", ".js", ".css"];
 
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
@@ -92,8 +92,8 @@ pub(crate) fn request_name(method: &Method, url: &str, route_url: &str) -> Optio
     while let Some(segment) = of_request.next_if(|segment| of_route.next() == Some(segment)) {
         named.push(segment);
     }
-    for prefix in API_PREFIXES {
-        named.extend(of_request.next_if_eq(&prefix));
+    for _ in 0..PATH_PREFIXES_MAX {
+        named.extend(of_request.next_if(|segment| is_prefix(segment)));
     }
     if let Some(segment) = of_request.next() {
         if !is_word(segment) {
@@ -112,10 +112,22 @@ fn path_segments(url: &str) -> impl Iterator<Item = &str> {
     url.split('/').filter(|segment| !segment.is_empty()).skip(2)
 }
 
+/// Returns whether a segment is like those before the last in `/en/api/v1/orders`, which many pages share.
+fn is_prefix(segment: &str) -> bool {
+    matches!(
+        segment.as_bytes(),
+        b"api" | [b'v', b'0'..=b'9'] | [b'a'..=b'z', b'a'..=b'z']
+    )
+}
+
 /// IDs and tokens have digits or capitals, or are long.
 fn is_word(segment: &str) -> bool {
-    let is_plain = |byte: u8| byte.is_ascii_lowercase() || b"-_.".contains(&byte);
-    segment.len() <= PATH_WORD_BYTES_MAX && segment.bytes().all(is_plain)
+    let mut stems = NAMED_EXTENSIONS
+        .iter()
+        .filter_map(|extension| segment.strip_suffix(extension));
+    let stem = stems.next().unwrap_or(segment);
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || b"-_".contains(&byte);
+    stem.len() <= PATH_WORD_BYTES_MAX && stem.bytes().all(is_plain)
 }
 
 #[cfg(test)]
@@ -139,7 +151,9 @@ mod tests {
             ("", "/hooks/opensesame", Some("GET /hooks/*")),
             ("", "/api/v1/orders/7/items", Some("GET /api/v1/orders/*")),
             ("/Shop2", "/Shop2/cart/7", Some("GET /Shop2/cart/*")),
+            ("", "/en/api/v4/pay", Some("GET /en/api/v4/pay")),
             ("", "/a7f3c9", None),
+            ("", "/jane.doe", None),
             ("", "/correcthorsebatterystaple", None),
             ("", "/`reboot`", None),
         ] {

@@ -141,6 +141,8 @@ pub(crate) const SUMMARIZED_FAILURE_AGE_MAX: Duration = Duration::from_mins(3);
 pub(crate) const SUMMARIZED_PERCENT_MIN: usize = 80;
 /// A longer part of a path may be a secret, even if it has only letters.
 pub(crate) const PATH_WORD_BYTES_MAX: usize = 16;
+/// The segments that may precede that word: a language, `api` and a version.
+pub(crate) const PATH_PREFIXES_MAX: usize = 3;
 
 /// The bytes of a path or host in the access log.
 pub(crate) const LOG_TEXT_BYTES: usize = 256;
