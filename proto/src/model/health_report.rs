@@ -142,6 +142,8 @@ pub struct FailureSummary {
     /// Methods and paths, such as `POST /orders/*`. The asterisk replaces the rest of a path, which may have IDs or secrets.
     pub requests: BTreeSet<String>,
     pub kinds: BTreeSet<FailureKind>,
+    /// The name of the task that got all of them, if they are too many for that to be chance.
+    pub task: Option<String>,
 }
 
 impl FailureSummary {

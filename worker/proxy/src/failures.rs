@@ -11,8 +11,8 @@ use hyper::Method;
 use shoal_proto::model::{FailureKind, FailureSummary};
 
 use crate::limits::{
-    PATH_PREFIXES_MAX, PATH_WORD_BYTES_MAX, SUMMARIZED_FAILURE_AGE_MAX, SUMMARIZED_FAILURES_MAX,
-    SUMMARIZED_FAILURES_MIN, SUMMARIZED_PERCENT_MIN,
+    FAILURES_OF_ONE_TASK_MIN, PATH_PREFIXES_MAX, PATH_WORD_BYTES_MAX, SUMMARIZED_FAILURE_AGE_MAX,
+    SUMMARIZED_FAILURES_MAX, SUMMARIZED_FAILURES_MIN, SUMMARIZED_PERCENT_MIN,
 };
 
 /// A client can invent other methods, and so write any word into an alert.
@@ -28,19 +28,21 @@ pub(crate) struct Failures {
 }
 
 #[derive(Debug)]
-struct Failure {
-    at: Instant,
-    kind: FailureKind,
-    request: Option<String>,
+pub(crate) struct Failure {
+    pub(crate) at: Instant,
+    pub(crate) kind: FailureKind,
+    /// The result of [`request_name`], if the request is still known.
+    pub(crate) request: Option<String>,
+    /// `None` if the request went to no task.
+    pub(crate) task: Option<String>,
 }
 
 impl Failures {
-    /// `request` is the result of [`request_name`], if the request is still known.
-    pub(crate) fn add(&mut self, kind: FailureKind, request: Option<String>, at: Instant) {
+    pub(crate) fn add(&mut self, failure: Failure) {
         if self.latest.len() == SUMMARIZED_FAILURES_MAX {
             self.latest.pop_front();
         }
-        self.latest.push_back(Failure { at, kind, request });
+        self.latest.push_back(failure);
     }
 
     pub(crate) fn summary(&mut self, now: Instant) -> FailureSummary {
@@ -55,7 +57,17 @@ impl Failures {
         FailureSummary {
             requests: most_common(requests, total),
             kinds: most_common(kinds, total),
+            task: self.only_task(),
         }
+    }
+
+    fn only_task(&self) -> Option<String> {
+        let task = &self.latest.front()?.task;
+        let is_only = self.latest.iter().all(|failure| failure.task == *task);
+        if is_only && self.latest.len() >= FAILURES_OF_ONE_TASK_MIN {
+            return task.clone();
+        }
+        None
     }
 }
 
@@ -138,8 +150,33 @@ mod tests {
 
     fn add(failures: &mut Failures, count: usize, kind: FailureKind, request: &str, at: Instant) {
         for _ in 0..count {
-            failures.add(kind, Some(request.to_owned()), at);
+            failures.add(Failure {
+                at,
+                kind,
+                request: Some(request.to_owned()),
+                task: None,
+            });
         }
+    }
+
+    #[test]
+    fn a_task_is_named_only_if_it_has_had_all_of_many_failures() {
+        let at = Instant::now();
+        let mut failures = Failures::default();
+        let mut after = |count: usize, task: &str| {
+            for _ in 0..count {
+                failures.add(Failure {
+                    at,
+                    kind: ERROR,
+                    request: None,
+                    task: Some(task.to_owned()),
+                });
+            }
+            failures.summary(at).task
+        };
+        assert_eq!(after(FAILURES_OF_ONE_TASK_MIN - 1, "web.2"), None);
+        assert_eq!(after(1, "web.2").as_deref(), Some("web.2"));
+        assert_eq!(after(1, "web.1"), None);
     }
 
     #[test]

@@ -27,6 +27,7 @@ use tokio::time::timeout_at;
 use crate::activity::OpenRequest;
 use crate::body::{Body, BodyError, Guard};
 use crate::canary::{Observation, requested_side};
+use crate::failures::Failure;
 use crate::gauge::Measured;
 use crate::headers;
 use crate::limits::{ATTEMPTS_MAX, CONNECT_TIME, FRESH_TIME, WAKE_TIME};
@@ -67,7 +68,12 @@ impl Guard for Guards {
             && let Some(lease) = &self.lease
         {
             route.add_truncated();
-            lock(&route.failures).add(FailureKind::Truncated, None, Instant::now());
+            lock(&route.failures).add(Failure {
+                at: Instant::now(),
+                kind: FailureKind::Truncated,
+                request: None,
+                task: Some(lease.backend.counters.name.clone()),
+            });
             lease.backend.counters.add_truncated();
         }
     }

@@ -131,10 +131,12 @@ pub(crate) const LONG_POLL_TIMEOUT: Duration = Duration::from_mins(10);
 pub(crate) const RECENT_REQUESTS: usize = 10;
 pub(crate) const RECENT_TIME: Duration = Duration::from_secs(300);
 
-/// A route's summary covers this many of its latest failures, each of about 100 bytes.
+/// A route's summary covers this many of its latest failures, each of about 150 bytes.
 pub(crate) const SUMMARIZED_FAILURES_MAX: usize = 20;
 /// Fewer failures may have their path in common by chance.
 pub(crate) const SUMMARIZED_FAILURES_MIN: usize = 3;
+/// This many failures go to the same one of two tasks by chance less than once in a hundred times.
+pub(crate) const FAILURES_OF_ONE_TASK_MIN: usize = 8;
 /// The summary omits older failures, as the node's error rate does.
 pub(crate) const SUMMARIZED_FAILURE_AGE_MAX: Duration = Duration::from_mins(3);
 /// The summary's entries must cover this share of the failures. The rest may be a scanner's.

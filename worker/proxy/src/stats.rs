@@ -12,7 +12,7 @@ use hyper::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{ConnectFault, FailureKind, FailureSummary};
 
-use crate::failures::{Failures, request_name};
+use crate::failures::{Failure, Failures, request_name};
 use crate::limits::{
     ABANDONED_AFTER, ABANDONED_IN_SILENCE_AFTER, FORM_BYTES_MAX, LATENCY_BOUNDS_MS, LONG_POLL_TIMEOUT, RECENT_REQUESTS,
     RECENT_TIME, SILENCE_BEFORE_REQUEST,
@@ -249,8 +249,13 @@ impl Record {
 
     fn add_failure(&self, kind: FailureKind, time: Duration) {
         let Some(route) = &self.route else { return };
-        let request = request_name(&self.method, &self.url, &route.name);
-        lock(&route.failures).add(kind, request, self.start + time);
+        let failure = Failure {
+            at: self.start + time,
+            kind,
+            request: request_name(&self.method, &self.url, &route.name),
+            task: self.task.as_ref().map(|task| task.name.clone()),
+        };
+        lock(&route.failures).add(failure);
     }
 
     /// Counts a request that took `time`, for its route and its task.

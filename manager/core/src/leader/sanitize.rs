@@ -171,9 +171,10 @@ pub(super) fn health(mut report: HealthReport, now: Timestamp) -> HealthReport {
 
 /// A part of a list would misrepresent the failures, so an oversized summary is emptied.
 fn bound_failures(failures: &mut FailureSummary) {
-    let has_long_request = failures.requests.iter().any(|text| text.len() > STATUS_TEXT_BYTES);
+    let mut texts = failures.requests.iter().chain(&failures.task);
+    let has_long_text = texts.any(|text| text.len() > STATUS_TEXT_BYTES);
     let entries = failures.requests.len().max(failures.kinds.len());
-    if has_long_request || entries > FailureSummary::ENTRIES_MAX {
+    if has_long_text || entries > FailureSummary::ENTRIES_MAX {
         *failures = FailureSummary::default();
     }
 }

@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shoal_proto::model::{ConnectFault, FailingRoute, FailureKind, FailureSummary, Node, NodeId, NodeState, Rule};
+use shoal_proto::model::{
+    ConnectFault, FailingRoute, FailureKind, FailureSummary, Node, NodeId, NodeState, Rule, Service, Task, TaskState,
+};
 
 use super::check::Check;
-use crate::names::node_name;
+use crate::names::{node_name, task_name};
+use crate::predicates::is_live;
 
 /// What one node reports about a route. The worse of two is the greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,11 +68,19 @@ pub(super) fn mean_error_percent(check: &Check<'_>, url: &str) -> usize {
 fn common_failures(check: &Check<'_>, url: &str) -> FailureSummary {
     let mut common = FailureSummary::default();
     let mut are_requests_varied = false;
+    let mut tasks = BTreeSet::new();
     for (_, route) in reports(check, url) {
-        let FailureSummary { requests, kinds } = &route.failures;
-        are_requests_varied |= requests.is_empty() && !kinds.is_empty();
+        let FailureSummary { requests, kinds, task } = &route.failures;
+        if kinds.is_empty() {
+            continue;
+        }
+        are_requests_varied |= requests.is_empty();
         common.requests.extend(requests.iter().cloned());
         common.kinds.extend(kinds);
+        tasks.insert(task);
+    }
+    if let [task] = Vec::from_iter(tasks)[..] {
+        common.task.clone_from(task);
     }
     if are_requests_varied || common.requests.len() > FailureSummary::ENTRIES_MAX {
         common.requests.clear();
@@ -85,8 +96,21 @@ pub(super) fn do_requests_hang(check: &Check<'_>, url: &str) -> bool {
     common_failures(check, url).kinds == BTreeSet::from([FailureKind::Abandoned])
 }
 
+/// Returns the task that has had all failures, although others of its service run too.
+pub(super) fn only_failing_task<'a>(check: &Check<'a>, service: &Service, url: &str) -> Option<&'a Arc<Task>> {
+    let name = common_failures(check, url).task?;
+    let tasks = check.tables.service_tasks(service.id);
+    let running: Vec<&Arc<Task>> = tasks
+        .filter(|task| is_live(task) && task.status.state == TaskState::Running)
+        .collect();
+    if running.len() < 2 {
+        return None;
+    }
+    running.into_iter().find(|task| task_name(task) == name)
+}
+
 /// `rate` is the worst report.
-pub(super) fn describe_rate(check: &Check<'_>, url: &str, rate: ErrorRate) -> String {
+pub(super) fn describe_rate(check: &Check<'_>, service: &Service, url: &str, rate: ErrorRate) -> String {
     // The name of one node among several would make the reader suspect that node.
     let (place, bound) = match reports(check, url).len() {
         0 | 1 => (format!("At the proxy on {}", node_name(check.tables, rate.node)), ""),
@@ -101,12 +125,30 @@ pub(super) fn describe_rate(check: &Check<'_>, url: &str, rate: ErrorRate) -> St
     if let Some(reason) = rate.connect_fault.and_then(describe_connect_fault) {
         return format!("{place}, {share} fail. {reason}");
     }
-    let FailureSummary { requests, kinds } = common_failures(check, url);
+    let FailureSummary { requests, kinds, .. } = common_failures(check, url);
     let mut text = format!("{place}, {share} get {}.", describe_kinds(&kinds));
-    if !rate.is_down && !requests.is_empty() {
-        text += &format!(" Most of those are {}.", Vec::from_iter(requests).join(" or "));
+    let task = only_failing_task(check, service, url);
+    // A faulty task fails whatever it is asked for.
+    let is_any_request = task.is_some() && requests.len() > 1;
+    if !requests.is_empty() && !is_any_request {
+        text += &format!(" Most of those are {}.", alternatives(Vec::from_iter(requests)));
+    }
+    if let Some(task) = task
+        && let Some(node) = task.node
+    {
+        let host = node_name(check.tables, node);
+        text += &format!(" Of the site's tasks, only {} on {host} fails.", task_name(task));
     }
     text
+}
+
+/// Joins texts as in "a, b or c".
+fn alternatives(mut texts: Vec<String>) -> String {
+    let last = texts.pop().unwrap_or_default();
+    if texts.is_empty() {
+        return last;
+    }
+    format!("{} or {last}", texts.join(", "))
 }
 
 fn describe_kinds(kinds: &BTreeSet<FailureKind>) -> String {
@@ -118,8 +160,7 @@ fn describe_kinds(kinds: &BTreeSet<FailureKind>) -> String {
         FailureKind::Abandoned => "no answer before the visitor gives up".to_owned(),
         FailureKind::Truncated => "a response that the task breaks off".to_owned(),
     };
-    let descriptions: Vec<String> = kinds.iter().map(describe).collect();
-    descriptions.join(" or ")
+    alternatives(kinds.iter().map(describe).collect())
 }
 
 fn describe_connect_fault(fault: ConnectFault) -> Option<&'static str> {

@@ -128,7 +128,7 @@ fn narrower_route<'a>(
 }
 
 /// Returns the node of the running task with this name, if the service also runs on another.
-fn node_among_several(tables: &Tables, service: &Service, name: &str) -> Option<NodeId> {
+pub(super) fn node_among_several(tables: &Tables, service: &Service, name: &str) -> Option<NodeId> {
     let running = || {
         let tasks = tables.service_tasks(service.id);
         tasks.filter(|task| is_live(task) && task.status.state == TaskState::Running)
@@ -169,7 +169,7 @@ fn fails_beyond(check: &Check<'_>, service: &Service, url: &str, node: NodeId) -
 }
 
 /// A service with local data gets no command, because its task would start elsewhere without that data.
-fn advice_for_node(tables: &Tables, service: &Service, node: NodeId) -> String {
+pub(super) fn advice_for_node(tables: &Tables, service: &Service, node: NodeId) -> String {
     let spec = &service.spec;
     let host = node_name(tables, node);
     let mut advice = format!(

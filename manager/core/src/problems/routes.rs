@@ -9,8 +9,9 @@ use shoal_syntax::label::ROUTE_CERTIFICATE;
 
 use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, sentence, subject};
 use super::dependencies::{Dependencies, route_suspects, without_tasks};
-use super::error_rates::{ErrorRate, describe_rate, highest_error_rate, mean_error_percent};
+use super::error_rates::{ErrorRate, describe_rate, highest_error_rate, mean_error_percent, only_failing_task};
 use super::error_remedies::with_remedy;
+use super::probes::{FailingProbe, advice_for_node, node_among_several};
 use super::route_causes::{disk_suspects, likely_cause, short_timeout};
 use super::route_labels::removed_certificate;
 use super::route_start::failing_since;
@@ -23,7 +24,7 @@ use crate::limits::{
     ERROR_RATE_LINGERS, FIRST_CERTIFICATE_DELAY, ONGOING_ERRORS_LINGER, PROBLEM_SLOW_PERIOD, ROUTE_DOWN_DELAY,
     ROUTE_DOWN_PERCENT, ROUTE_ESCALATION_PERCENT, ROUTE_EXPIRY_CRITICAL,
 };
-use crate::names::{node_name, utc};
+use crate::names::{node_name, task_name, utc};
 use crate::predicates::is_live;
 use crate::routes::{Leaf, certificate_status, named_service};
 use crate::store::Tables;
@@ -90,7 +91,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     }
     let symptom = match (&probe, error_rate) {
         (Some(probe), _) => probe.cause.clone(),
-        (None, Some(rate)) => describe_rate(check, url, rate),
+        (None, Some(rate)) => describe_rate(check, service, url, rate),
         (None, None) if is_known_down => String::new(),
         (None, None) => return check_working_route(check, service, url),
     };
@@ -114,7 +115,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
             Some(found) if fault.is_none() => found,
             Some(_) | None => likely_cause(check, service, url, &dependencies, probe.as_ref(), most_fail),
         };
-        let advice = advice + probe.as_ref().map_or("", |probe| &probe.node_advice);
+        let advice = advice + &for_faulty_node(check, service, url, probe.as_ref());
         (format!("{symptom} {hint}"), with_details(&advice, service, url))
     });
     check.work += tables.problem_records().count();
@@ -162,6 +163,18 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         finding.problem.severity = Severity::Critical;
     } else if may_escalate && error_rate.is_some_and(|rate| rate.percent >= ROUTE_DOWN_PERCENT) {
         finding.problem.severity = Severity::Critical;
+    }
+}
+
+/// Returns the last resort if only the task on one node is known to fail. Each sentence begins with a space.
+fn for_faulty_node(check: &Check<'_>, service: &Service, url: &str, probe: Option<&FailingProbe>) -> String {
+    if let Some(probe) = probe {
+        return probe.node_advice.clone();
+    }
+    let task = only_failing_task(check, service, url);
+    match task.and_then(|task| node_among_several(check.tables, service, &task_name(task))) {
+        Some(node) => advice_for_node(check.tables, service, node),
+        None => String::new(),
     }
 }
 

@@ -6,26 +6,33 @@ use shoal_proto::model::{
     FailingRoute, FailureKind, FailureSummary, HealthReport, LoggedError, Problem, TaskActivity, TaskLoad,
 };
 
-use super::SITE;
 use super::waits::{chain_of_services, observed, send, task};
+use super::{SITE, Swarm, service, with_routes};
+
+fn partial_errors(service: &str, failures: FailureSummary) -> HealthReport {
+    let mut report = HealthReport::default();
+    report.failing_routes.push(FailingRoute {
+        service: service.to_owned(),
+        url: SITE.to_owned(),
+        error_percent: 20,
+        is_down: false,
+        is_ongoing: true,
+        connect_fault: None,
+        failures,
+    });
+    report
+}
 
 /// Fails a part of the site's orders until that is announced. The site keeps logging an exception.
 fn fail_orders(kind: FailureKind, load: TaskLoad) -> Problem {
     let mut swarm = chain_of_services();
     for _ in 0..80 {
-        let mut report = HealthReport::default();
-        report.failing_routes.push(FailingRoute {
-            service: "shop_web".to_owned(),
-            url: SITE.to_owned(),
-            error_percent: 20,
-            is_down: false,
-            is_ongoing: true,
-            connect_fault: None,
-            failures: FailureSummary {
-                requests: BTreeSet::from(["POST /orders".to_owned()]),
-                kinds: BTreeSet::from([kind]),
-            },
-        });
+        let failures = FailureSummary {
+            requests: BTreeSet::from(["POST /orders".to_owned()]),
+            kinds: BTreeSet::from([kind]),
+            task: None,
+        };
+        let mut report = partial_errors("shop_web", failures);
         if observed(&swarm).contains(&"shop_web") {
             report.task_activity.push(TaskActivity {
                 task: task(&swarm, "shop_web").id,
@@ -53,6 +60,27 @@ fn the_cause_names_the_failing_requests_and_their_status() {
     let expected = "20% of the requests in the last 3 minutes get status 500. Most of those are POST /orders.";
     assert!(cause.contains(expected), "{cause}");
     assert!(cause.contains("reports an exception"), "{cause}");
+}
+
+#[test]
+fn one_faulty_replica_is_named_instead_of_the_paths_that_it_gets() {
+    for (replicas, expected) in [
+        (1, "Most of those are GET /, GET /cart or POST /orders."),
+        (2, "get status 500. Of the site's tasks, only web.1 on "),
+    ] {
+        let mut swarm = Swarm::new();
+        swarm.create(with_routes(&[SITE], service("web", replicas)));
+        swarm.wait(1000);
+        let failures = FailureSummary {
+            requests: ["GET /", "GET /cart", "POST /orders"].map(str::to_owned).into(),
+            kinds: BTreeSet::from([FailureKind::Status(500)]),
+            task: Some("web.1".to_owned()),
+        };
+        send(&mut swarm, partial_errors("web", failures));
+        swarm.wait(400);
+        let cause = &swarm.announced()[0].problem.cause;
+        assert!(cause.contains(expected), "{cause}");
+    }
 }
 
 #[test]
