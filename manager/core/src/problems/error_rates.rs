@@ -11,6 +11,8 @@ use super::check::Check;
 use crate::names::{node_name, task_name};
 use crate::predicates::is_live;
 
+const GATEWAY_TIMEOUT: u16 = 504;
+
 /// What one node reports about a route. The worse of two is the greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ErrorRate {
@@ -91,9 +93,11 @@ fn common_failures(check: &Check<'_>, url: &str) -> FailureSummary {
     common
 }
 
-/// Returns whether the route's failures are mostly requests that get no answer.
+/// Returns whether the route's failures are mostly requests that get no answer in time.
 pub(super) fn do_requests_hang(check: &Check<'_>, url: &str) -> bool {
-    common_failures(check, url).kinds == BTreeSet::from([FailureKind::Abandoned])
+    let kinds = common_failures(check, url).kinds;
+    let is_late = |kind: &FailureKind| matches!(kind, FailureKind::Abandoned | FailureKind::Status(GATEWAY_TIMEOUT));
+    !kinds.is_empty() && kinds.iter().all(is_late)
 }
 
 /// Returns the task that has had all failures, although others of its service run too.

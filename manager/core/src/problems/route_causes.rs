@@ -155,6 +155,7 @@ pub(super) fn likely_cause(
             add_guesses(&mut leads, check, service, url, dependencies, fault);
         }
         leads.extend(evidence.leads);
+        leads.extend(evidence.doubtful);
     }
     leads.extend(outdated_file(check, service, &servers_in_stack(tables, service)));
     leads.extend(release);
@@ -179,6 +180,8 @@ fn join(leads: Vec<(String, String)>) -> (String, String) {
 struct Evidence {
     /// The causes and their fixes.
     leads: Vec<(String, String)>,
+    /// The cause and the fix for an error that may be unrelated. They follow the general advice.
+    doubtful: Option<(String, String)>,
     rules_out_restart: bool,
     /// Nothing points to a host or to a server outside the stack.
     may_follow_command: bool,
@@ -208,15 +211,20 @@ impl Evidence {
         // If the errors cleared and then returned, date the restore from their return.
         let onset = onset.map(|onset| onset.max(first_reported(check, fault)));
         let mut logged = logged_cause(check, service, &servers, onset);
-        // A wait names the server that does not answer, and a program that fails with an exception does not hang.
+        // A wait names the server that does not answer.
         let is_waiting = matches!(activity, Activity::Waiting(..));
         let hangs = symptom(check, url, fault) == Some(ProbeFault::Timeout);
+        let vague = logged.take_if(|logged| hangs && logged.error.is_vague());
+        let mut doubtful = None;
+        if !is_waiting {
+            doubtful = vague.map(|logged| logged.beside_hang());
+        }
         logged.take_if(|logged| {
             let adds_nothing_to_wait = matches!(
                 logged.error,
                 LoggedError::ReadTimeout | LoggedError::Unreachable | LoggedError::Exception
             );
-            (is_waiting && adds_nothing_to_wait) || (hangs && logged.error.is_vague())
+            is_waiting && adds_nothing_to_wait
         });
         let error = logged.as_ref().map(|logged| logged.error);
         let faulty_server = logged.as_ref().and_then(|logged| logged.faulty_server);
@@ -239,6 +247,7 @@ impl Evidence {
         }
         Self {
             leads,
+            doubtful,
             may_follow_command: !has_faulty_mount && error.is_none_or(may_follow_command),
             rules_out_restart: has_faulty_mount || error.is_some_and(rules_out_restart),
             error,

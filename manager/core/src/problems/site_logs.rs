@@ -33,6 +33,20 @@ pub(super) struct LoggedCause {
     pub(super) fix: String,
 }
 
+impl LoggedCause {
+    /// Returns the cause and the fix for a vague error of a site that hangs. Most errors end a request at once, but an
+    /// asynchronous handler can fail without answering.
+    pub(super) fn beside_hang(&self) -> (String, String) {
+        let cause = format!(
+            "{} That may be unrelated, or may leave requests unanswered.",
+            self.cause
+        );
+        let fix = "If a restart does not help, read that error in the log, and correct the code or the input on which it \
+                   fails.";
+        (cause, fix.to_owned())
+    }
+}
+
 /// `servers` are services of the site's own stack, whose viewers may learn their state. `onset` is when the site began
 /// to fail. It is `None` if a release is blamed, whose rollback costs less than a restore.
 pub(super) fn logged_cause(

@@ -84,13 +84,14 @@ fn one_faulty_replica_is_named_instead_of_the_paths_that_it_gets() {
 }
 
 #[test]
-fn requests_that_hang_are_not_blamed_on_an_exception() {
-    for (load, expected) in [
-        (TaskLoad::Idle, "The program hangs"),
-        (TaskLoad::Busy, "The program is busy"),
+fn an_exception_is_only_the_second_suspect_for_requests_that_hang() {
+    for (kind, load, expected) in [
+        (FailureKind::Abandoned, TaskLoad::Idle, "The program hangs"),
+        (FailureKind::Abandoned, TaskLoad::Busy, "The program is busy"),
+        (FailureKind::Status(504), TaskLoad::Idle, "The program hangs"),
     ] {
-        let cause = fail_orders(FailureKind::Abandoned, load).cause;
-        assert!(cause.contains("get no answer before the visitor gives up"), "{cause}");
-        assert!(cause.contains(expected) && !cause.contains("exception"), "{cause}");
+        let cause = fail_orders(kind, load).cause;
+        let (first, _) = cause.split_once("reports an exception. That may be unrelated").unwrap();
+        assert!(first.contains(expected), "{cause}");
     }
 }
