@@ -453,8 +453,10 @@ fn add_earlier_damage(tables: &Tables, finding: &mut Finding, record: &BackupRec
     }
     let advice = damage_advice(&slot, record, uses_default_backups(&slot, record));
     finding.add_likely_cause(
-        "The last verification found the repository damaged, and a backup has failed too.",
-        &advice.unwrap_or_default(),
+        "Before that, a verification found the repository damaged.",
+        &advice
+            .map(|advice| advice + " The failed backup needs a repair too.")
+            .unwrap_or_default(),
     );
 }
 

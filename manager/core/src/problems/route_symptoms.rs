@@ -285,8 +285,9 @@ fn unexplained(service: &Service, needed: &[&Service], fault: Option<ProbeFault>
                 "If it waits for a lock, a name server or an outside service, {} may show which.",
                 logs.join(" or ")
             );
+            let restart = format!("If the program hangs, {} restarts it.", restart_command(name));
             let overload = format!(
-                "If `shoal route logs {name}` shows too many requests, add replicas or set {ROUTE_RATE_LIMIT}."
+                "If `shoal route logs --tail 50 {name}` shows too many requests, add replicas or set {ROUTE_RATE_LIMIT}."
             );
             vec![restart, wait, overload]
         }
