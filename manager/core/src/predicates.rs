@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
-    Availability, LoggedError, Mount, MountKind, Node, NodeId, NodeState, PublishMode, ROUTE, RestartCondition,
-    Service, ServiceMode, ServiceSpec, Task, TaskReason, TaskSpec, TaskState, Timestamp, UpdateOrder, UpdateState,
-    Version, VolumeStorage,
+    Availability, Condition, LoggedError, Mount, MountKind, Node, NodeId, NodeState, PublishMode, ROUTE,
+    RestartCondition, Service, ServiceMode, ServiceSpec, Task, TaskReason, TaskSpec, TaskState, Timestamp, UpdateOrder,
+    UpdateState, Version, VolumeStorage,
 };
 use shoal_syntax::label::MAINTENANCE;
 
@@ -41,6 +41,14 @@ pub(crate) fn has_failed(task: &Task) -> bool {
     let may_complete = task.job_iteration.is_some() || task.spec.restart.condition != RestartCondition::Any;
     let has_succeeded = task.status.state == TaskState::Complete && may_complete;
     exited_on_its_own(task) && !has_succeeded
+}
+
+/// Returns the name of a service that `shoal.depends-on` needs to run, but that does not exist.
+pub(crate) fn missing_dependency(tables: &Tables, service: &Service) -> Option<String> {
+    let mut declared = service.spec.dependencies().ok()?.into_iter();
+    let (name, _) = declared
+        .find(|(name, condition)| *condition != Condition::Completed && tables.service_named(name).is_none())?;
+    Some(name)
 }
 
 /// Returns whether the task is running, and has been for at least `period`.

@@ -6,14 +6,14 @@
 
 use std::collections::BTreeSet;
 
-use shoal_proto::model::{Condition, MountKind, Rule, Service, ServiceSpec, Timestamp};
+use shoal_proto::model::{MountKind, Rule, Service, ServiceSpec, Timestamp};
 
 use super::check::{AVAILABILITY, Check, Key, Subject, Suspect, family, sentence};
 use crate::alerts::silenced_until;
 use crate::explain::remedies::{self, up_command};
 use crate::limits::{BACKOFF_RESET_AFTER, DEPENDENCIES_NAMED_MAX, ROUTE_RELEASE_SUSPECTED, SLOW_START};
 use crate::named_hosts::{self, networks, resolves_to};
-use crate::predicates::{has_run_for, host_words};
+use crate::predicates::{has_run_for, host_words, missing_dependency};
 use crate::routes::named_service;
 use crate::store::Tables;
 
@@ -197,14 +197,6 @@ pub(super) fn without_tasks(service: &Service) -> Option<(String, String)> {
         format!("Service {name} has 0 replicas."),
         sentence(&remedies::one_replica(&service.spec)),
     ))
-}
-
-/// Returns the name of a service that `shoal.depends-on` needs to run, but that does not exist.
-pub(super) fn missing_dependency(tables: &Tables, service: &Service) -> Option<String> {
-    let mut declared = service.spec.dependencies().ok()?.into_iter();
-    let (name, _) = declared
-        .find(|(name, condition)| *condition != Condition::Completed && tables.service_named(name).is_none())?;
-    Some(name)
 }
 
 /// Returns the cause and the fix for a [`missing_dependency`].

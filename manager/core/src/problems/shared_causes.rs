@@ -7,12 +7,12 @@ use std::net::IpAddr;
 use shoal_proto::model::{Availability, LoggedError, Node, NodeState, Rule, Service, Task, TaskState, Timestamp};
 
 use super::check::{AVAILABILITY, Finding, SharedCause, family};
-use super::dependencies::{declares, missing_dependency, names_host};
+use super::dependencies::{declares, names_host};
 use super::slots::may_quote_environment;
 use super::task_fixes::is_safe_to_paste;
 use crate::limits::{FIREWALL_PEERS_NAMED_MAX, ROUTE_RELEASE_SUSPECTED};
 use crate::names::display_name;
-use crate::predicates::{has_failed, is_live, last_logged_error};
+use crate::predicates::{has_failed, is_live, last_logged_error, missing_dependency};
 use crate::store::{Slot, Tables};
 
 /// The commands that undo a known change of a named object. A restart is only a guess.

@@ -12,7 +12,7 @@ use super::probed_sites::{ProbeReports, probes_of, still_fails_after_revert};
 use crate::labels::routes::effective_routes;
 use crate::limits::REVERT_SETTLE;
 use crate::names::name_list;
-use crate::predicates::is_live;
+use crate::predicates::{is_live, missing_dependency};
 use crate::routes::named_service;
 use crate::store::{PendingState, Tables};
 use crate::versions::can_store;
@@ -22,6 +22,7 @@ use crate::versions::can_store;
 enum Exemption {
     Failing,
     Down,
+    MissingDependency,
     Asleep,
     ScaledToZero,
     Paused,
@@ -33,6 +34,7 @@ impl Exemption {
         let reason = match self {
             Self::Failing => "has failed its last probes",
             Self::Down => "has no running task",
+            Self::MissingDependency => "depends on a service that was removed",
             Self::Asleep => "is asleep",
             Self::ScaledToZero => "gets 0 replicas",
             Self::Paused => "is paused",
@@ -132,6 +134,9 @@ fn routes_before(
                 Some(Exemption::Down)
             } else if failing.contains(url.as_str()) {
                 Some(Exemption::Failing)
+            } else if missing_dependency(tables, service).is_some() {
+                // The probes may not have noticed that yet, and a revert would remove the service again.
+                Some(Exemption::MissingDependency)
             } else {
                 None
             };

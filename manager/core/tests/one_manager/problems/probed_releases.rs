@@ -317,6 +317,20 @@ fn a_failing_route_does_not_exempt_the_other_routes_of_its_service() {
 }
 
 #[test]
+fn a_site_without_its_dependency_does_not_judge_the_release_that_brings_it_back() {
+    let database = || in_stack("shop", "db", service("db", 1));
+    let mut swarm = running(database());
+    swarm.create(labelled("depends-on", "db", site("web")));
+    swarm.wait(30);
+    let reference = "shop_db".to_owned();
+    swarm.send(ControlRequest::RemoveService { reference });
+    swarm.wait(5);
+    let warnings = swarm.release(database(), true);
+    assert!(warnings.contains("depends on a service that was removed"), "{warnings}");
+    assert!(judged(&swarm).is_empty());
+}
+
+#[test]
 fn a_release_warns_if_it_scales_a_probed_site_to_zero() {
     let mut swarm = running(site("web"));
     let warnings = swarm.release(probed(in_stack("shop", "web", service("web", 0))), true);
