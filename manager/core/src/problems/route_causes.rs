@@ -67,7 +67,7 @@ pub(super) fn likely_cause(
     let mut declared = dependencies.declared.iter().copied().filter(is_in_stack);
     let label_advice = fault.and_then(|fault| label_advice(tables, service, url, fault));
     if label_advice.is_none()
-        && let Some(found) = removed_dependency(tables, service).or_else(|| declared.find_map(without_tasks))
+        && let Some(found) = removed_server(tables, service).or_else(|| declared.find_map(without_tasks))
     {
         return found;
     }
@@ -160,6 +160,13 @@ pub(super) fn likely_cause(
     leads.extend(outdated_file(check, service, &servers_in_stack(tables, service)));
     leads.extend(release);
     join(leads)
+}
+
+fn removed_server(tables: &Tables, site: &Service) -> Option<(String, String)> {
+    let (cause, fix) = removed_dependency(tables, site)?;
+    let restart = restart_command(&site.spec.name);
+    let fix = format!("{fix} It gets a new address, so then restart the site with {restart}.");
+    Some((cause, fix))
 }
 
 fn after_rollback() -> (String, String) {

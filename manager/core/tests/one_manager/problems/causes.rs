@@ -357,6 +357,8 @@ fn a_database_hangs_and_is_removed() {
     let reference = "shop_db".to_owned();
     swarm.send(ControlRequest::RemoveService { reference });
     expect(&mut swarm, "shop_db, which does not exist", "shoal up");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("so then restart the site with"), "{fix}");
 }
 
 #[test]
