@@ -74,9 +74,9 @@ pub(super) fn no_schedule(settings: &BackupSettings) -> Option<String> {
 /// rollback replaces all labels, so the user may not have meant to.
 #[must_use]
 pub fn of_change(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
-    let after = effective(tables, after);
-    let mut warnings = Vec::from_iter(describe_change(&effective(tables, before), &after));
-    warnings.extend(second_replica(before, &after));
+    let change = describe_change(&effective(tables, before), &effective(tables, after));
+    let mut warnings = Vec::from_iter(change);
+    warnings.extend(second_replica(tables, before, after));
     warnings
 }
 
@@ -175,20 +175,29 @@ fn remedy(before: &ServiceSpec, after: &ServiceSpec) -> String {
 }
 
 /// Warns if a service whose data matters goes from at most one replica to several with the same volume.
-fn second_replica(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
+fn second_replica(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
+    let volume = newly_shared_volume(tables, before, after)?;
+    Some(format!(
+        "WARNING: replicas of service {0} on one node write to volume {volume} at once, which corrupts a database. Unless \
+         the program allows this, run shoal service scale {0}=1 now",
+        after.name
+    ))
+}
+
+/// Returns the volume of which [`second_replica`] warns.
+pub(crate) fn newly_shared_volume(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
     let is_scaled_out = matches!(before.mode, ServiceMode::Replicated { replicas: 0 | 1 })
         && matches!(after.mode, ServiceMode::Replicated { replicas: 2.. });
+    if !is_scaled_out {
+        return None;
+    }
+    let after = effective(tables, after);
     let settings = Settings::from_labels(&without_adjustments(&after.labels)).unwrap_or_default();
-    let keeps_data = after.has_home() || has_copies(&settings);
-    if !is_scaled_out || !keeps_data {
+    if !after.has_home() && !has_copies(&settings) {
         return None;
     }
     let volume = local_mounts(&after.task).find(|mount| mount.is_writable && !mount.source.contains(".Task."))?;
-    Some(format!(
-        "WARNING: replicas of service {0} on one node write to volume {1} at once, which corrupts a database. Unless the \
-         program allows this, run shoal service scale {0}=1 now",
-        after.name, volume.source
-    ))
+    Some(volume.source.to_owned())
 }
 
 fn describe_change(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
@@ -340,7 +349,8 @@ mod tests {
             mode: ServiceMode::Replicated { replicas },
             ..spec(labels)
         };
-        let warns = |labels, from, to| second_replica(&scaled(labels, from), &scaled(labels, to)).is_some();
+        let tables = Tables::default();
+        let warns = |labels, from, to| second_replica(&tables, &scaled(labels, from), &scaled(labels, to)).is_some();
         assert!(warns("home=true", 1, 2) && warns(BACKUPS, 0, 3));
         assert!(!warns("home=true", 2, 3) && !warns("home=true", 0, 1) && !warns("", 1, 2));
     }

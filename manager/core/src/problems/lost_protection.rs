@@ -1,7 +1,7 @@
 //! Describes, as events, changes that are often mistakes and that no rule would notice afterwards: the removal of a
 //! probed site, the end of backups, a standby copy or a job's schedule, a shorter retention, a release that takes a
-//! volume or a probed path away, and a rollback that takes a guard away. [`refused_visitors`] has those that keep
-//! visitors out.
+//! volume or a probed path away, a second replica on the same data, and a rollback that takes a guard away.
+//! [`refused_visitors`] has those that keep visitors out.
 //!
 //! Their commands print a warning at most, which a script hides. Each may be intended, so it gives one message
 //! and no open problem.
@@ -17,8 +17,10 @@ use super::lost_hosts::lost_hosts;
 use super::refused_visitors;
 use super::swarm::swarm_subject;
 use super::task_fixes::RENAME_VOLUME;
-use crate::backups::warnings::{for_ended_backups, shorter_retention, shorter_retention_in, weaker_copies};
-use crate::explain::remedies::{one_replica, up_command};
+use crate::backups::warnings::{
+    for_ended_backups, newly_shared_volume, shorter_retention, shorter_retention_in, weaker_copies,
+};
+use crate::explain::remedies::{in_compose_file, one_replica, up_command};
 use crate::labels::routes::effective_routes;
 use crate::names::name_list;
 use crate::predicates::update_state;
@@ -70,6 +72,7 @@ pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now:
         warnings.extend(refused_visitors::of_routes(tables, earlier, after, now));
         warnings.extend(of_data_directory(earlier, after, now));
         warnings.extend(of_weaker_copies(tables, earlier, after, now));
+        warnings.extend(of_second_replica(tables, earlier, after, now));
     }
     warnings
 }
@@ -129,6 +132,7 @@ pub(super) fn of_revision(tables: &Tables, revision: &StackRevision, now: Timest
             warnings.extend(of_paths(tables, revision, before, service, now));
             warnings.extend(of_backups_or_schedule(tables, before, service, now));
             warnings.extend(of_weaker_copies(tables, before, service, now));
+            warnings.extend(of_second_replica(tables, before, service, now));
         }
     }
     warnings
@@ -274,6 +278,21 @@ fn of_weaker_copies(tables: &Tables, before: &ServiceSpec, service: &Service, no
     let fix = "If that was a mistake, add the labels again; a stack file needs them under deploy.labels. Then check \
                `shoal backup status`.";
     Some(release_warning(service, now, &title, &cause, fix))
+}
+
+fn of_second_replica(tables: &Tables, before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
+    // A service that returns from 0 replicas usually gets the number that it had.
+    if before.mode.replicas() != Some(1) {
+        return None;
+    }
+    let volume = newly_shared_volume(tables, before, &service.spec)?;
+    let name = &service.spec.name;
+    let title = format!("Several replicas of service {name} now write to volume {volume}");
+    let cause = "It was scaled up from one replica. Replicas on one node share the volume, which corrupts a database, and \
+                 those on different nodes each have their own data.";
+    let keep = in_compose_file(&service.spec, "deploy.replicas", "1");
+    let fix = format!("Unless the program allows this, run `shoal service scale {name}=1` now{keep}.");
+    Some(release_warning(service, now, &title, cause, &fix))
 }
 
 fn of_backups_or_schedule(tables: &Tables, before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {

@@ -7,7 +7,7 @@ use shoal_manager_core::backups::warnings;
 use shoal_proto::model::{
     Activity, ActorKind, BackupAction, ControlRequest, DataIdentity, DataJobId, DataJobReport, DataJobReports,
     DataJobSuccess, Departure, MountKind, NodePressure, Rotation, Rule, SecretOrConfigKind, SecretOrConfigSpec,
-    Severity, SnapshotOptions, Timestamp, VolumeReport, VolumeStorage,
+    ServiceMode, Severity, SnapshotOptions, Timestamp, VolumeReport, VolumeStorage,
 };
 
 use super::causes::{expect, labelled};
@@ -387,6 +387,19 @@ fn the_end_of_a_standby_copy_or_of_a_backup_s_command_is_announced() {
         let causes = warnings(&swarm);
         assert!(causes.len() == 1 && causes[0].contains(loss), "{causes:?}");
     }
+}
+
+#[test]
+fn a_second_replica_on_the_same_volume_is_announced_once() {
+    let mut swarm = with_default_backups();
+    let mut spec = swarm.host.plane.tables().service_named("shop_db").unwrap().spec.clone();
+    for replicas in [2, 3, 0, 3] {
+        spec.mode = ServiceMode::Replicated { replicas };
+        swarm.release(spec.clone(), false);
+        swarm.wait(20);
+    }
+    let events = format!("{:?}", swarm.records(true));
+    assert_eq!(events.matches("`shoal service scale shop_db=1`").count(), 1, "{events}");
 }
 
 #[test]
