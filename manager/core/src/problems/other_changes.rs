@@ -17,6 +17,9 @@ use crate::store::mounts::{data_paths, local_mounts, writes_local_data, written_
 use crate::store::{Slot, Tables};
 use crate::volumes::records;
 
+/// The exit code of a process that got SIGKILL.
+const KILLED: i32 = 137;
+
 /// Returns the cause and the fix for such a change shortly before `since`.
 pub(super) fn change_before(check: &Check<'_>, service: &Service, since: Timestamp) -> Option<(String, String)> {
     change_besides_restart(check, service, since).or_else(|| describe_restart(service, since))
@@ -123,6 +126,24 @@ pub(super) fn replaced_container(tables: &Tables, service: &Service, since: Time
         logs_command(&service.spec.name)
     );
     Some((cause, fix))
+}
+
+/// Returns the cause and the fix if one of the site's tasks was killed just before `since`.
+pub(super) fn killed_task(tables: &Tables, site: &Service, since: Timestamp) -> Option<(String, String)> {
+    let was_killed = |task: &Task| {
+        let at = task.status.timestamp;
+        let is_just_before = at <= since && since.since(at) < ROUTE_DOWN_DELAY;
+        is_just_before && has_failed(task) && task.status.exit.is_some_and(|exit| exit.code == KILLED)
+    };
+    let task = tables.service_tasks(site.id).find(|task| was_killed(task))?;
+    let cause = format!(
+        "This began after task {} was killed at {}, so it could not clean up.",
+        task_name(task),
+        utc(task.status.timestamp)
+    );
+    let fix = "If the log names a lock or an unfinished record that the killed task has left in a file, a cache or a \
+               database, remove that, as with DEL in redis-cli. A restart does not.";
+    Some((cause, fix.to_owned()))
 }
 
 /// Returns the slot's previous task if it had the same image, and ran long enough for someone to change its files.

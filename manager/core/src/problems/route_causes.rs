@@ -17,7 +17,7 @@ use super::disks;
 use super::error_rates::do_requests_hang;
 use super::expired_secrets::expired_certificate;
 use super::other_changes::{
-    change_before, change_besides_restart, job_on_same_files, job_with_lock, replaced_container,
+    change_before, change_besides_restart, job_on_same_files, job_with_lock, killed_task, replaced_container,
 };
 use super::probes::FailingProbe;
 use super::reverts::incomplete_revert;
@@ -336,9 +336,16 @@ fn lesser_suspect(
         let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
         return services.find_map(|service| change_besides_restart(check, service, onset));
     }
-    let mut change = change_or_restart(check, service, dependencies, onset);
-    // A known fault of the server has probably made the job fail too.
+    // A known fault has probably made the task or the job fail too.
     let is_unexplained = evidence.leads.is_empty() || evidence.error.is_some_and(LoggedError::is_vague);
+    // Without a failing probe, the task's successor serves the other pages.
+    if is_unexplained
+        && fault.is_none()
+        && let Some(kill) = killed_task(tables, service, onset)
+    {
+        return Some(kill);
+    }
+    let mut change = change_or_restart(check, service, dependencies, onset);
     if change.is_none() && is_unexplained {
         change = failed_job(tables, service, dependencies, onset);
     }

@@ -95,3 +95,20 @@ fn an_exception_is_only_the_second_suspect_for_requests_that_hang() {
         assert!(first.contains(expected), "{cause}");
     }
 }
+
+#[test]
+fn errors_that_follow_a_kill_name_it() {
+    for (pause, is_named) in [(20, true), (200, false)] {
+        let mut swarm = Swarm::new();
+        swarm.create(with_routes(&[SITE], service("web", 1)));
+        swarm.wait(1000);
+        swarm.crashing_image = Some("web");
+        swarm.wait(1);
+        swarm.crashing_image = None;
+        swarm.wait(pause);
+        send(&mut swarm, partial_errors("web", FailureSummary::default()));
+        swarm.wait(400);
+        let cause = &swarm.announced()[0].problem.cause;
+        assert_eq!(cause.contains("after task web.1 was killed"), is_named, "{cause}");
+    }
+}
