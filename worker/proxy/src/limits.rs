@@ -117,7 +117,7 @@ pub(crate) const ABANDONED_IN_SILENCE_AFTER: Duration = Duration::from_millis(1_
 /// [`ABANDONED_IN_SILENCE_AFTER`].
 pub(crate) const ABANDONED_IN_A_ROW: u32 = 3;
 /// The paths that are remembered for each route, to notice when they begin to hang. Each takes about 100 bytes.
-pub(crate) const PROMPT_PATHS_MAX: u64 = 64;
+pub(crate) const KNOWN_PATHS_MAX: u64 = 64;
 
 /// The largest body of a form whose visitor waits for the task, and not for the upload. It takes about two seconds on a
 /// slow mobile link.

@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::model::{ConnectFault, FailureKind, FailureSummary};
 
 use crate::failures::{Failure, Failures, request_name};
+use crate::known_paths::{KnownPaths, PathId};
 use crate::limits::{
     ABANDONED_AFTER, ABANDONED_IN_SILENCE_AFTER, FORM_BYTES_MAX, LATENCY_BOUNDS_MS, LONG_POLL_TIMEOUT, RECENT_REQUESTS,
     RECENT_TIME, SILENCE_BEFORE_REQUEST,
 };
 use crate::lock;
-use crate::prompt_paths::{PathId, PromptPaths};
 use crate::served_pages::{PageId, ServedPages};
 
 /// The status that nginx logs if a client leaves before the response.
@@ -75,7 +75,7 @@ pub(crate) struct Counters {
     /// When the latest requests ended, and whether they failed.
     latest: Mutex<VecDeque<(Instant, bool)>>,
     /// It stays empty in a task's counters.
-    prompt_paths: Mutex<PromptPaths>,
+    known_paths: Mutex<KnownPaths>,
     pub(crate) failures: Mutex<Failures>,
 }
 
@@ -244,7 +244,7 @@ impl Record {
         if time < ABANDONED_IN_SILENCE_AFTER {
             return false;
         }
-        lock(&route.prompt_paths).add_abandoned(PathId::new(&self.method, &self.url), self.start)
+        lock(&route.known_paths).add_abandoned(PathId::new(&self.method, &self.url), self.start)
     }
 
     fn add_failure(&self, kind: FailureKind, time: Duration) {
@@ -283,7 +283,7 @@ impl Record {
             && self.patience == Patience::AsBefore
             && let Some(route) = &self.route
         {
-            lock(&route.prompt_paths).add_answer(PathId::new(&self.method, &self.url), time, self.start + time);
+            lock(&route.known_paths).add_answer(PathId::new(&self.method, &self.url), time, self.start + time);
         }
         if is_answer_of_task
             && let Some(route) = &self.route

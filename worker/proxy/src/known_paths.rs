@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use hyper::Method;
 
-use crate::limits::{ABANDONED_AFTER, ABANDONED_IN_A_ROW, PAGE_KEPT_FOR, PROMPT_PATHS_MAX, SILENCE_BEFORE_REQUEST};
+use crate::limits::{ABANDONED_AFTER, ABANDONED_IN_A_ROW, KNOWN_PATHS_MAX, PAGE_KEPT_FOR, SILENCE_BEFORE_REQUEST};
 
 /// The hash of a method and a URL without its query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,13 +21,13 @@ impl PathId {
     }
 
     fn slot(self) -> u64 {
-        self.0 % PROMPT_PATHS_MAX
+        self.0 % KNOWN_PATHS_MAX
     }
 }
 
 /// A direct-mapped cache. A path that is requested repeatedly keeps its slot, so paths with IDs do not displace it.
 #[derive(Debug, Default)]
-pub(crate) struct PromptPaths {
+pub(crate) struct KnownPaths {
     slots: BTreeMap<u64, Path>,
 }
 
@@ -56,7 +56,7 @@ impl Path {
     }
 }
 
-impl PromptPaths {
+impl KnownPaths {
     /// Records that a task has answered after `time`.
     pub(crate) fn add_answer(&mut self, id: PathId, time: Duration, now: Instant) {
         let is_known = self.slots.get(&id.slot()).is_some_and(|path| path.id == id);
@@ -107,14 +107,14 @@ mod tests {
         PathId::new(&Method::POST, &format!("https://shop.test{path}"))
     }
 
-    fn abandon_thrice(paths: &mut PromptPaths, id: PathId, start: Instant) -> [bool; 3] {
+    fn abandon_thrice(paths: &mut KnownPaths, id: PathId, start: Instant) -> [bool; 3] {
         [(); 3].map(|()| paths.add_abandoned(id, start))
     }
 
     #[test]
     fn a_path_hangs_once_it_has_stopped_answering() {
         let now = Instant::now();
-        let mut paths = PromptPaths::default();
+        let mut paths = KnownPaths::default();
         let order = post("/order");
         assert_eq!(abandon_thrice(&mut paths, order, now), [false; 3], "it is unknown");
         for time in [PROMPTLY, PROMPTLY, SLOWLY] {
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn the_polls_that_follow_a_handshake_do_not_hang() {
         let now = Instant::now();
-        let mut paths = PromptPaths::default();
+        let mut paths = KnownPaths::default();
         let poll = post("/socket.io/");
         paths.add_answer(poll, PROMPTLY, now);
         assert_eq!(abandon_thrice(&mut paths, poll, now + PROMPTLY), [false; 3]);
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn a_long_poll_does_not_hang_although_events_end_some_polls_at_once() {
         let now = Instant::now();
-        let mut paths = PromptPaths::default();
+        let mut paths = KnownPaths::default();
         let poll = post("/poll");
         paths.add_answer(poll, SLOWLY, now);
         paths.add_answer(poll, PROMPTLY, now);
@@ -145,14 +145,14 @@ mod tests {
     #[test]
     fn paths_with_ids_do_not_displace_a_popular_one() {
         let now = Instant::now();
-        let mut paths = PromptPaths::default();
+        let mut paths = KnownPaths::default();
         let order = post("/order");
         paths.add_answer(order, PROMPTLY, now);
         paths.add_answer(order, PROMPTLY, now);
-        for item in 0..10 * PROMPT_PATHS_MAX {
+        for item in 0..10 * KNOWN_PATHS_MAX {
             paths.add_answer(post(&format!("/items/{item}")), PROMPTLY, now);
         }
         assert_eq!(abandon_thrice(&mut paths, order, now + MINUTE), [false, false, true]);
-        assert!(paths.slots.len() as u64 <= PROMPT_PATHS_MAX);
+        assert!(paths.slots.len() as u64 <= KNOWN_PATHS_MAX);
     }
 }
