@@ -453,6 +453,7 @@ fn route_reading(service: ServiceId, traffic: Traffic) -> RouteReading {
         failures: traffic.failures,
         rate_limited: traffic.rate_limited,
         lost_pages: traffic.lost_pages,
+        refused: traffic.refused,
         totals,
     }
 }

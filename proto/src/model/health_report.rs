@@ -154,7 +154,7 @@ impl FailureSummary {
 /// How a request has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FailureKind {
-    /// A 5xx status, from the task or the proxy.
+    /// A 5xx status from the task or the proxy, or a 4xx status on a path that has begun to refuse everyone.
     Status(u16),
     /// The client gave up waiting.
     Abandoned,

@@ -40,6 +40,7 @@ pub(crate) struct RouteSample<'a> {
     pub(crate) sample: Sample,
     pub(crate) rate_limited: u64,
     pub(crate) lost_pages: u64,
+    pub(crate) refused: u64,
 }
 
 /// Identifies a route as the report does.
@@ -128,13 +129,16 @@ impl Health {
     fn observe_routes(&mut self, routes: &[RouteSample<'_>]) {
         let mut errors = Vec::new();
         let mut readings = BTreeMap::new();
-        for RouteSample { route, sample, .. } in routes {
+        for RouteSample {
+            route, sample, refused, ..
+        } in routes
+        {
             let key = RouteKey {
                 service: route.service_name.clone(),
                 url: route.url.clone(),
             };
             readings.insert((route.service_name.as_str(), route.url.as_str()), *route);
-            errors.push((key, Ratio::new(sample.errors, sample.requests())));
+            errors.push((key, Ratio::new(sample.errors + refused, sample.requests())));
         }
         self.report.failing_routes.clear();
         for (key, error_percent) in self.route_errors.observe(errors) {

@@ -59,5 +59,7 @@ pub struct RouteReading {
     pub rate_limited: u64,
     /// The same for the responses with status 404 for pages that have worked before.
     pub lost_pages: u64,
+    /// The same for the 4xx responses on paths that have begun to refuse everyone.
+    pub refused: u64,
     pub totals: Sample,
 }

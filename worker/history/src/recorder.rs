@@ -40,6 +40,7 @@ struct RouteTotals {
     totals: Sample,
     rate_limited: u64,
     lost_pages: u64,
+    refused: u64,
 }
 
 #[derive(Debug)]
@@ -169,6 +170,7 @@ impl Recorder {
                 totals: route.totals,
                 rate_limited: route.rate_limited,
                 lost_pages: route.lost_pages,
+                refused: route.refused,
             };
             let baseline = self.route_baseline(&series, latest);
             let sample = latest.totals.since(baseline.totals);
@@ -181,6 +183,7 @@ impl Recorder {
                 sample,
                 rate_limited: latest.rate_limited.saturating_sub(baseline.rate_limited),
                 lost_pages: latest.lost_pages.saturating_sub(baseline.lost_pages),
+                refused: latest.refused.saturating_sub(baseline.refused),
             });
         }
         self.routes = Some(current);

@@ -1,12 +1,14 @@
-//! Remembers which paths of a route answer scripts promptly, to distinguish a request that hangs from a long poll. It
-//! keeps only hashes.
+//! Remembers how the paths of a route answer forms and scripts, to distinguish a request that hangs from a long poll,
+//! and a fault from a client's mistake. It keeps only hashes of the paths.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use hyper::Method;
+use hyper::{Method, StatusCode};
 
+use crate::acceptance::Acceptance;
 use crate::limits::{ABANDONED_AFTER, ABANDONED_IN_A_ROW, KNOWN_PATHS_MAX, PAGE_KEPT_FOR, SILENCE_BEFORE_REQUEST};
 
 /// The hash of a method and a URL without its query.
@@ -41,6 +43,7 @@ struct Path {
     slow_answers: u64,
     /// The requests that began well after the last answer, and were abandoned.
     abandoned: u32,
+    acceptance: Acceptance,
 }
 
 impl Path {
@@ -52,13 +55,14 @@ impl Path {
             prompt_answers: 0,
             slow_answers: 0,
             abandoned: 0,
+            acceptance: Acceptance::new(now),
         }
     }
 }
 
 impl KnownPaths {
-    /// Records that a task has answered after `time`.
-    pub(crate) fn add_answer(&mut self, id: PathId, time: Duration, now: Instant) {
+    /// Returns the entry of a path that is requested now, or `None` if another path keeps its slot.
+    fn claim(&mut self, id: PathId, now: Instant) -> Option<&mut Path> {
         let is_known = self.slots.get(&id.slot()).is_some_and(|path| path.id == id);
         let path = self.slots.entry(id.slot()).or_insert_with(|| Path::new(id, now));
         if is_known {
@@ -66,8 +70,21 @@ impl KnownPaths {
         } else if now >= path.kept_until {
             *path = Path::new(id, now);
         } else {
-            return;
+            return None;
         }
+        Some(path)
+    }
+
+    /// Records the status of a task's answer, and returns whether the path refuses everyone. It follows
+    /// [`Self::add_answer`].
+    pub(crate) fn add_status(&mut self, id: PathId, status: StatusCode, client: IpAddr, now: Instant) -> bool {
+        let path = self.slots.get_mut(&id.slot()).filter(|path| path.id == id);
+        path.is_some_and(|path| path.acceptance.observe(status, client, now))
+    }
+
+    /// Records that a task has answered after `time`.
+    pub(crate) fn add_answer(&mut self, id: PathId, time: Duration, now: Instant) {
+        let Some(path) = self.claim(id, now) else { return };
         path.answered_at = now;
         path.abandoned = 0;
         if time < ABANDONED_AFTER {

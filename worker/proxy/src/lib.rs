@@ -8,6 +8,7 @@
 //! leader wants to know about.
 #![forbid(unsafe_code)]
 
+mod acceptance;
 mod access_log;
 mod activity;
 mod auth;

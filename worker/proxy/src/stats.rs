@@ -54,6 +54,9 @@ pub struct Traffic {
     /// in a task's counters.
     #[serde(default)]
     pub lost_pages: u64,
+    /// The 4xx responses on paths that have begun to refuse everyone. It is 0 in a task's counters.
+    #[serde(default)]
+    pub refused: u64,
     /// It is empty in a task's counters.
     #[serde(default)]
     pub failures: FailureSummary,
@@ -71,6 +74,7 @@ pub(crate) struct Counters {
     truncated: AtomicU64,
     rate_limited: AtomicU64,
     lost_pages: AtomicU64,
+    refused: AtomicU64,
     pub(crate) connect_fault: Mutex<Option<ConnectFault>>,
     /// When the latest requests ended, and whether they failed.
     latest: Mutex<VecDeque<(Instant, bool)>>,
@@ -146,6 +150,7 @@ impl Counters {
             connect_fault: *lock(&self.connect_fault),
             rate_limited: self.rate_limited.load(Relaxed),
             lost_pages: self.lost_pages.load(Relaxed),
+            refused: self.refused.load(Relaxed),
             failures: lock(&self.failures).summary(Instant::now()),
             recent_requests: latest.len() as u64,
             recent_errors: latest.iter().filter(|(_, has_failed)| *has_failed).count() as u64,
@@ -247,6 +252,21 @@ impl Record {
         lock(&route.known_paths).add_abandoned(PathId::new(&self.method, &self.url), self.start)
     }
 
+    /// Records a task's answer to a form or a script.
+    fn add_answer_of_path(&self, status: StatusCode, time: Duration) {
+        let Some(route) = &self.route else { return };
+        let id = PathId::new(&self.method, &self.url);
+        let now = self.start + time;
+        let mut paths = lock(&route.known_paths);
+        paths.add_answer(id, time, now);
+        let refuses_everyone = paths.add_status(id, status, self.client, now);
+        drop(paths);
+        if refuses_everyone {
+            route.refused.fetch_add(1, Relaxed);
+            self.add_failure(FailureKind::Status(status.as_u16()), time);
+        }
+    }
+
     fn add_failure(&self, kind: FailureKind, time: Duration) {
         let Some(route) = &self.route else { return };
         let failure = Failure {
@@ -279,11 +299,8 @@ impl Record {
                 counters.add_recent(self.start + time, status.is_server_error());
             }
         }
-        if is_answer_of_task
-            && self.patience == Patience::AsBefore
-            && let Some(route) = &self.route
-        {
-            lock(&route.known_paths).add_answer(PathId::new(&self.method, &self.url), time, self.start + time);
+        if is_answer_of_task && (self.patience == Patience::AsBefore || !self.method.is_safe()) {
+            self.add_answer_of_path(status, time);
         }
         if is_answer_of_task
             && let Some(route) = &self.route
@@ -384,6 +401,34 @@ mod tests {
             post("/poll", second).count(left, Duration::from_secs(30));
         }
         assert_eq!(route.read().unwrap().abandoned, 3);
+    }
+
+    #[test]
+    fn a_form_that_begins_to_refuse_everyone_fails() {
+        let route = Counters::new("web", "https://a.test".to_owned());
+        let post = |client: u8, status: StatusCode| {
+            let record = Record {
+                start: Instant::now(),
+                client: IpAddr::from([192, 0, 2, client]),
+                method: Method::POST,
+                url: "https://a.test/order".to_owned(),
+                page: None,
+                is_own_script: false,
+                patience: Patience::Short,
+                route: Some(route.clone()),
+                task: Some(Counters::new("web", "task".to_owned())),
+                failed: Vec::new(),
+            };
+            record.count(status, Duration::ZERO);
+        };
+        for status in [StatusCode::SEE_OTHER, StatusCode::FORBIDDEN] {
+            for client in 1..=10 {
+                post(client, status);
+            }
+        }
+        let traffic = route.read().unwrap();
+        assert_eq!(traffic.refused, 8);
+        assert_eq!(Vec::from_iter(traffic.failures.requests), ["POST /order"]);
     }
 
     #[test]

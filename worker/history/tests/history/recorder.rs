@@ -58,6 +58,7 @@ impl TestHost {
                 failures: FailureSummary::default(),
                 rate_limited: 0,
                 lost_pages: 0,
+                refused: 0,
                 totals: Sample::default(),
             },
         };
@@ -261,6 +262,16 @@ fn lost_pages_are_reported_from_a_small_share_of_the_requests() {
     assert!(matches!(&report.routes_with_lost_pages[..], [(url, 6..)] if url == "http://a"));
     assert_eq!(report.failing_routes, []);
     assert_eq!(host.run(14, serve(0)), HealthReport::default());
+}
+
+#[test]
+fn a_path_that_refuses_everyone_makes_its_route_fail() {
+    let mut host = TestHost::new();
+    let report = host.run(3, |host| {
+        host.serve(10, 0);
+        host.route.refused += 2;
+    });
+    assert_eq!(report.failing_routes[0].error_percent, 20);
 }
 
 #[test]
