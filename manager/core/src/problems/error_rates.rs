@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    ConnectFault, FailingRoute, FailureKind, FailureSummary, Node, NodeId, NodeState, Rule, Service, Task, TaskState,
+    ConnectFault, FailingRoute, FailureKind, FailureSummary, Node, NodeId, NodeState, ProbeFault, Rule, Service, Task,
+    TaskState,
 };
 
 use super::check::Check;
@@ -93,11 +94,20 @@ fn common_failures(check: &Check<'_>, url: &str) -> FailureSummary {
     common
 }
 
-/// Returns whether the route's failures are mostly requests that get no answer in time.
-pub(super) fn do_requests_hang(check: &Check<'_>, url: &str) -> bool {
+/// Returns the fault that a probe would find on the failing paths, if they hang or refuse their requests.
+pub(super) fn equivalent_fault(check: &Check<'_>, url: &str) -> Option<ProbeFault> {
     let kinds = common_failures(check, url).kinds;
-    let is_late = |kind: &FailureKind| matches!(kind, FailureKind::Abandoned | FailureKind::Status(GATEWAY_TIMEOUT));
-    !kinds.is_empty() && kinds.iter().all(is_late)
+    let as_fault = |kind: &FailureKind| match *kind {
+        FailureKind::Abandoned | FailureKind::Status(GATEWAY_TIMEOUT) => Some(ProbeFault::Timeout),
+        FailureKind::Status(status @ 400..=499) => Some(ProbeFault::Status(status)),
+        FailureKind::Status(_) | FailureKind::Truncated => None,
+    };
+    let first = as_fault(kinds.first()?);
+    if kinds.iter().all(|kind| as_fault(kind) == first) {
+        first
+    } else {
+        None
+    }
 }
 
 /// Returns the task that has had all failures, although others of its service run too.

@@ -14,7 +14,7 @@ use super::dependencies::{
     without_tasks,
 };
 use super::disks;
-use super::error_rates::do_requests_hang;
+use super::error_rates::equivalent_fault;
 use super::expired_secrets::expired_certificate;
 use super::other_changes::{
     change_before, change_besides_restart, job_on_same_files, job_with_lock, killed_task, replaced_container,
@@ -263,12 +263,9 @@ impl Evidence {
     }
 }
 
-/// Returns the probe's fault. Without one, visitors who get no answer count as a probe that times out.
+/// Returns the probe's fault, or else what the visitors' failures amount to.
 fn symptom(check: &Check<'_>, url: &str, fault: Option<ProbeFault>) -> Option<ProbeFault> {
-    if fault.is_none() && do_requests_hang(check, url) {
-        return Some(ProbeFault::Timeout);
-    }
-    fault
+    fault.or_else(|| equivalent_fault(check, url))
 }
 
 /// Returns whether a command in the site's task, or in that of one of its servers, commonly causes the error.

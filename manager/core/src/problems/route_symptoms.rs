@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{NodeId, ProbeFault, Service};
-use shoal_syntax::label::{ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_REDIRECT, ROUTE_TASK_TLS};
+use shoal_syntax::label::{
+    ROUTE_PROBE, ROUTE_PROBE_SLOW, ROUTE_RATE_LIMIT, ROUTE_REDIRECT, ROUTE_STICKY, ROUTE_TASK_TLS,
+};
 
 use super::check::sentence;
 use super::dependencies::{Dependencies, needed_in_stack};
@@ -25,7 +27,11 @@ use crate::volumes::advice::for_damaged_files;
 /// The highest value that `shoal.route.probe-slow` accepts.
 const PROBE_SLOW_SECONDS_MAX: u64 = 300;
 
+const UNAUTHORIZED: u16 = 401;
 const FORBIDDEN: u16 = 403;
+const TOO_LARGE: u16 = 413;
+/// Laravel's status for a wrong CSRF token.
+const EXPIRED_PAGE: u16 = 419;
 const UNAVAILABLE: u16 = 503;
 
 const END_MAINTENANCE_MODE: &str = "Visit the site to see whether the program is in its own maintenance mode, which an \
@@ -199,6 +205,9 @@ pub(super) fn for_symptom(
     fault: Option<ProbeFault>,
 ) -> (String, String) {
     let name = &service.spec.name;
+    if let Some(ProbeFault::Status(status @ 400..=499)) = fault {
+        return for_refusals(service, status);
+    }
     // A task that cannot fork drops or ignores its connections.
     let is_unanswered = matches!(fault, Some(ProbeFault::Connection | ProbeFault::Timeout));
     if (is_unanswered || dependencies.all().next().is_none())
@@ -237,6 +246,22 @@ pub(super) fn for_symptom(
         }
     }
     (cause, fix)
+}
+
+/// Returns the cause and the fix for paths that have begun to refuse everyone.
+fn for_refusals(service: &Service, status: u16) -> (String, String) {
+    let cause = "The program accepted such requests before, and now refuses them for every visitor.";
+    let advice = match status {
+        TOO_LARGE => "Raise its limit for a request's body, such as client_max_body_size in nginx.".to_owned(),
+        UNAUTHORIZED | FORBIDDEN | EXPIRED_PAGE => format!(
+            "Check its key for sessions and tokens, its trusted origins for CSRF, its session store and its node's \
+             clock. Several replicas need the same key and store, or the label {ROUTE_STICKY}."
+        ),
+        _ => "Check whether its validation, the data that it checks against, or the site's forms and scripts have changed."
+            .to_owned(),
+    };
+    let fix = format!("{} may show why. {advice}", logs_command(&service.spec.name));
+    (cause.to_owned(), fix)
 }
 
 /// Returns the advice for a site that connects to its own node, whose input rules apply to those connections.

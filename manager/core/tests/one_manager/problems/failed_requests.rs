@@ -112,3 +112,25 @@ fn errors_that_follow_a_kill_name_it() {
         assert_eq!(cause.contains("after task web.1 was killed"), is_named, "{cause}");
     }
 }
+
+#[test]
+fn refused_forms_get_the_advice_for_their_status() {
+    for (status, advice) in [
+        (403, "trusted origins"),
+        (413, "client_max_body_size"),
+        (422, "validation"),
+    ] {
+        let mut swarm = Swarm::new();
+        swarm.create(with_routes(&[SITE], service("web", 1)));
+        swarm.wait(1000);
+        let failures = FailureSummary {
+            kinds: BTreeSet::from([FailureKind::Status(status)]),
+            ..FailureSummary::default()
+        };
+        send(&mut swarm, partial_errors("web", failures));
+        swarm.wait(400);
+        let problem = &swarm.announced()[0].problem;
+        assert!(problem.cause.contains("refuses them for every visitor"), "{problem:?}");
+        assert!(problem.fix.contains(advice), "{problem:?}");
+    }
+}
