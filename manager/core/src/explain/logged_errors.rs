@@ -67,15 +67,18 @@ const FOR_PRIVILEGE: &str = "grant the privilege or add the policy that the log 
 const FOR_DUPLICATE_KEY: &str =
     "if rows were imported with their IDs, move the table's sequence past them, as with setval";
 const FOR_LOCK: &str = "end the session, job or program that holds the lock";
-const FOR_READ_ONLY_DATABASE: &str = "point it at the primary server, or turn off that server's read-only setting, \
-    which is default_transaction_read_only in PostgreSQL; a Redis that should be no replica needs REPLICAOF NO ONE";
+const FOR_READ_ONLY_DATABASE: &str = "if SELECT pg_is_in_recovery() is true, the server is a standby, so point the \
+    program at the primary, or run SELECT pg_promote() if there is no other server; otherwise turn off its read-only \
+    setting, which is default_transaction_read_only in PostgreSQL; a Redis that should be no replica needs REPLICAOF NO \
+    ONE";
 const FOR_BUSY_SCRIPT: &str = "end the script with SCRIPT KILL in redis-cli, and correct it; if it has already \
     written, only a restart of Redis ends it, which loses the data that Redis has not saved";
 const FOR_WRONG_KEY_TYPE: &str =
     "find the key that the failing command uses, and correct its value or set it aside with RENAME in redis-cli";
 const FOR_CACHE_FULL: &str = "raise maxmemory, or if Redis holds only a cache, set maxmemory-policy to allkeys-lru";
-const FOR_DAMAGED_DATA: &str = "check the database's disk; if the log names a repair tool, try it on a copy of the \
-    files, and otherwise restore a backup";
+const FOR_DAMAGED_DATA: &str = "check the database's disk; to save what is newer than the last backup, try a repair on \
+    a copy of the files, with the tool that the log names, or with pg_resetwal if PostgreSQL's WAL is lost, and export \
+    the data from that copy; otherwise restore a backup";
 const FOR_KEY_MISMATCH: &str = "give it the private key for which the certificate was issued, and deploy it; in a file \
     with a chain, the server's own certificate must come first";
 const FOR_PARSE_ERROR: &str = "find where the data comes from: a server that it calls may return an error page, \
@@ -120,8 +123,9 @@ const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads 
     crashing, remove that cause; if it shuts down or waits as a standby, end that state or restart it";
 const FOR_DATABASE_LIMIT: &str = "if an index row is too large, drop that index, or replace it with a hash index; if \
     the stack is too deep, correct the function or trigger that calls itself; otherwise make the query or the value \
-    smaller, or raise the setting that the database's log names, with ALTER SYSTEM and a restart of PostgreSQL; in \
-    Redis, it is proto-max-bulk-len, client-output-buffer-limit or databases";
+    smaller, or raise the setting that the database's log names, in the service's command if that has it, and \
+    otherwise with ALTER SYSTEM and a restart of PostgreSQL; in Redis, it is proto-max-bulk-len, \
+    client-output-buffer-limit or databases";
 const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of \
     its data directory; then run BGSAVE in redis-cli; a restart of Redis loses its data, unless that or an export has \
     succeeded";
@@ -197,7 +201,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::MissingPartition => "that a table has no partition for a new row",
         LoggedError::DatabaseNotReady => "that the database is starting, recovering or shutting down",
         LoggedError::DatabaseLimit => "that a query or a value exceeds a limit of the database",
-        LoggedError::LostSetup => "that the database has lost a prepared statement, a script or a consumer group",
+        LoggedError::LostSetup => "that a prepared statement, a script or a consumer group is lost or outdated",
         LoggedError::SaveFailed => "that Redis refuses writes, because it cannot save its data",
         LoggedError::MissingPeer => {
             "that Redis refuses commands, because it has lost a replica, its primary or a shard"

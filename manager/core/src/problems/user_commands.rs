@@ -37,7 +37,7 @@ pub(super) fn command_before(check: &Check<'_>, site: &Service, onset: Timestamp
     );
     let fix = format!(
         "`shoal audit --action exec --since {}` shows those commands, and who ran them. If one has changed a setting, a \
-         file or data, undo that.",
+         file or data by mistake, undo that.",
         utc(Timestamp(started_at.0.saturating_sub(AUDIT_LEAD_NANOS)))
     );
     Some((cause, fix))
