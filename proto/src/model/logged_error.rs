@@ -14,6 +14,10 @@ pub enum LoggedError {
     HeapFull,
     /// A web server has as many connections or workers as its configuration allows.
     WebServerLimit,
+    /// nginx refuses a request or an answer for its size or rate.
+    RequestLimit,
+    /// An application server ends the requests that take too long.
+    WorkerTimeout,
     SharedMemory,
     NoSpace,
     ReadOnlyFiles,
@@ -194,7 +198,12 @@ impl LoggedError {
         self.may_follow_failed_query()
             || matches!(
                 self,
-                Self::ApiRefusal | Self::DatabaseNotReady | Self::ParseError | Self::ReadTimeout | Self::SaveFailed
+                Self::ApiRefusal
+                    | Self::DatabaseNotReady
+                    | Self::ParseError
+                    | Self::ReadTimeout
+                    | Self::SaveFailed
+                    | Self::WorkerTimeout
             )
     }
 

@@ -25,6 +25,19 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         &["worker_connections are not enough", "reached maxrequestworkers"],
     ),
     (
+        LoggedError::RequestLimit,
+        &[
+            "upstream sent too big header",
+            "client intended to send too large body",
+            "limiting requests, excess",
+            "limiting connections by zone",
+        ],
+    ),
+    (
+        LoggedError::WorkerTimeout,
+        &["worker timeout (pid", "harakiri on worker", "maximum execution time of"],
+    ),
+    (
         LoggedError::HeapFull,
         &[
             "javascript heap out of memory",
@@ -608,6 +621,9 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "yaml.parser.parsererror",
             "yaml.scanner.scannererror",
             "unpicklingerror",
+            "z_data_error",
+            "badgzipfile",
+            "while decompressing data",
         ],
     ),
     (
@@ -901,6 +917,11 @@ mod tests {
             (
                 "ParseError: not well-formed (invalid token)",
                 Some(LoggedError::ParseError),
+            ),
+            ("[CRITICAL] WORKER TIMEOUT (pid:7)", Some(LoggedError::WorkerTimeout)),
+            (
+                "upstream sent too big header while reading response header from upstream",
+                Some(LoggedError::RequestLimit),
             ),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
             ("TypeError: fetch failed", Some(LoggedError::CallFailed)),

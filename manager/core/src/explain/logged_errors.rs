@@ -15,6 +15,11 @@ const OPEN_FILES_MIN: i64 = 4096;
 // The remedies that are the same for every service
 const FOR_WEB_SERVER_LIMIT: &str = "raise worker_connections in nginx or MaxRequestWorkers in Apache, or add \
     replicas; long polls hold their connections, and so do the requests to a backend that is slow or hangs";
+const FOR_REQUEST_LIMIT: &str = "raise proxy_buffer_size and proxy_buffers for a header that is too big, or \
+    client_max_body_size for a body; limit_req and limit_conn see only the proxy's address, unless real_ip_header takes \
+    the visitor's from X-Forwarded-For";
+const FOR_WORKER_TIMEOUT: &str = "make the slow page faster, or repair the server for which it waits; if it needs that \
+    long, raise the timeout, which is --timeout in gunicorn, harakiri in uWSGI and max_execution_time in PHP";
 const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, and deploy it";
 const FOR_NOT_PERMITTED: &str = "if the log names a file, check its owner, and its attributes with lsattr on its node; \
     otherwise the service may lack a capability, which cap_add gives it";
@@ -142,6 +147,8 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Threads => "that no further process or thread can be started",
         LoggedError::HeapFull => "that the language's runtime has reached its own memory limit",
         LoggedError::WebServerLimit => "that the web server has reached its limit of connections",
+        LoggedError::RequestLimit => "that nginx refuses requests or answers because of their size or rate",
+        LoggedError::WorkerTimeout => "that the server ends requests which take longer than its timeout",
         LoggedError::SharedMemory => "that PostgreSQL's /dev/shm is full",
         LoggedError::NoSpace => "a full disk or tmpfs",
         LoggedError::ReadOnlyFiles => "a write to a read-only file system",
@@ -252,6 +259,8 @@ pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> Strin
         LoggedError::EmptyLockFile => for_empty_lock_file(spec, slot),
         LoggedError::Unknown => format!("read `shoal service logs {name}`"),
         LoggedError::WebServerLimit => FOR_WEB_SERVER_LIMIT.to_owned(),
+        LoggedError::RequestLimit => FOR_REQUEST_LIMIT.to_owned(),
+        LoggedError::WorkerTimeout => FOR_WORKER_TIMEOUT.to_owned(),
         LoggedError::SharedMemory => FOR_SHARED_MEMORY.to_owned(),
         LoggedError::FilePermission => for_file_permission(spec),
         LoggedError::NotPermitted => FOR_NOT_PERMITTED.to_owned(),

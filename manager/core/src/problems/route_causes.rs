@@ -229,7 +229,10 @@ impl Evidence {
         logged.take_if(|logged| {
             let adds_nothing_to_wait = matches!(
                 logged.error,
-                LoggedError::ReadTimeout | LoggedError::Unreachable | LoggedError::Exception
+                LoggedError::ReadTimeout
+                    | LoggedError::Unreachable
+                    | LoggedError::WorkerTimeout
+                    | LoggedError::Exception
             );
             is_waiting && adds_nothing_to_wait
         });
