@@ -2,7 +2,7 @@
 //! sessions or CSRF tokens.
 //!
 //! Most refusals are a client's own fault. They count as failures only if the path was in steady use and rarely refused
-//! anyone, and has since refused several clients without accepting any.
+//! anyone, and has since refused many requests of several clients, without a pause and without accepting any.
 
 use std::net::IpAddr;
 use std::time::Instant;
@@ -10,7 +10,7 @@ use std::time::Instant;
 use hyper::StatusCode;
 
 use crate::limits::{
-    ACCEPTANCE_CREDIT_MAX, ACCEPTANCE_CREDIT_MIN, ACCEPTANCE_GAP_MAX, REFUSAL_COST, REFUSED_CLIENTS_MIN,
+    ACCEPTANCE_CREDIT_MAX, ACCEPTANCE_CREDIT_MIN, ACCEPTANCE_GAP_MAX, REFUSAL_COST, REFUSALS_MIN, REFUSED_CLIENTS_MIN,
 };
 
 /// The statuses with which programs refuse a session, a token or a body. Laravel has 419 for a CSRF token.
@@ -19,10 +19,10 @@ const REFUSALS: [u16; 7] = [400, 401, 403, 413, 415, 419, 422];
 /// How one path has answered.
 #[derive(Debug)]
 pub(crate) struct Acceptance {
-    accepted_at: Instant,
+    answered_at: Instant,
     /// It rises with each accepted request, and falls with the refusals between those.
     credit: u32,
-    /// The refusals since `accepted_at`, and their first few clients.
+    /// The refusals since the last success, and their first few clients.
     refusals: u32,
     refused_clients: Vec<IpAddr>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Acceptance {
 impl Acceptance {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
-            accepted_at: now,
+            answered_at: now,
             credit: 0,
             refusals: 0,
             refused_clients: Vec::new(),
@@ -44,24 +44,25 @@ impl Acceptance {
             return false;
         }
         // On a path that is rarely used, the lack of successes would say nothing.
-        if self.refusals == 0 && now.duration_since(self.accepted_at) > ACCEPTANCE_GAP_MAX {
+        if now.duration_since(self.answered_at) > ACCEPTANCE_GAP_MAX {
             self.credit = 0;
         }
+        self.answered_at = now;
         if is_accepted {
-            self.add_success(now);
+            self.add_success();
             return false;
         }
         self.refusals = self.refusals.saturating_add(1);
         if self.refused_clients.len() < REFUSED_CLIENTS_MIN && !self.refused_clients.contains(&client) {
             self.refused_clients.push(client);
         }
-        self.credit >= ACCEPTANCE_CREDIT_MIN && self.refused_clients.len() == REFUSED_CLIENTS_MIN
+        let refuses_many = self.refusals >= REFUSALS_MIN && self.refused_clients.len() == REFUSED_CLIENTS_MIN;
+        refuses_many && self.credit >= ACCEPTANCE_CREDIT_MIN
     }
 
-    fn add_success(&mut self, now: Instant) {
+    fn add_success(&mut self) {
         let left = self.credit.saturating_sub(self.refusals.saturating_mul(REFUSAL_COST));
         self.credit = (left + 1).min(ACCEPTANCE_CREDIT_MAX);
-        self.accepted_at = now;
         self.refusals = 0;
         self.refused_clients.clear();
     }
@@ -73,18 +74,21 @@ mod tests {
 
     use super::*;
 
-    /// Takes a request each `period`, and returns the number of failures. A dot is accepted, and a letter is a client
-    /// that is refused.
-    fn failures(requests: &str, period: Duration) -> usize {
+    /// Takes a request every 10 seconds, and returns the number of failures. A dot is accepted, a letter is a client that
+    /// is refused, and a space is a long pause.
+    fn failures(requests: &str) -> usize {
         let mut now = Instant::now();
         let mut acceptance = Acceptance::new(now);
         let mut count = 0;
         for request in requests.bytes() {
-            now += period;
-            let status = if request == b'.' {
-                StatusCode::SEE_OTHER
-            } else {
-                StatusCode::FORBIDDEN
+            now += Duration::from_secs(10);
+            let status = match request {
+                b' ' => {
+                    now += ACCEPTANCE_GAP_MAX;
+                    continue;
+                }
+                b'.' => StatusCode::SEE_OTHER,
+                _ => StatusCode::FORBIDDEN,
             };
             if acceptance.observe(status, IpAddr::from([192, 0, 2, request]), now) {
                 count += 1;
@@ -95,21 +99,20 @@ mod tests {
 
     #[test]
     fn refusals_count_only_when_a_working_path_refuses_everyone() {
-        let period = Duration::from_secs(10);
+        let working = ".".repeat(10);
+        let everyone = "abcde".repeat(5);
         for (requests, expected, case) in [
-            ("..........abcabc", 4, "everyone is refused"),
-            ("..........abcabc.abc", 4, "a success ends that"),
-            ("......a........b....abc", 1, "a few typing errors came before"),
-            ("..........aaaaaaaaaaaa", 0, "the session of an open tab has expired"),
-            ("..a..b..c..d..e..f..ghijkl", 0, "bots keep guessing passwords"),
-            ("abcdefghijkl", 0, "the path has never worked"),
+            (format!("{working}{everyone}"), 6, "everyone is refused"),
+            (format!("{working}{everyone}.{everyone}"), 6, "a success ends that"),
+            (format!("{working}a{working}{everyone}"), 6, "one mistake came before"),
+            (format!("{working}abcdefgh"), 0, "a few passwords are wrong"),
+            (working.clone() + &"abc".repeat(50), 0, "a few open tabs have expired"),
+            ("..a..b..c".repeat(10) + &everyone, 0, "bots keep guessing passwords"),
+            (format!("{working}a {everyone}"), 0, "the site has been quiet"),
+            (". ".repeat(20) + "." + &everyone, 0, "the path is rarely used"),
+            (everyone.clone(), 0, "the path has never worked"),
         ] {
-            assert_eq!(failures(requests, period), expected, "{case}");
+            assert_eq!(failures(&requests), expected, "{case}");
         }
-    }
-
-    #[test]
-    fn a_path_that_is_rarely_used_is_not_judged() {
-        assert_eq!(failures("....................abcabc", ACCEPTANCE_GAP_MAX * 2), 0);
     }
 }

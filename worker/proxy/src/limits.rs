@@ -120,15 +120,16 @@ pub(crate) const ABANDONED_IN_A_ROW: u32 = 3;
 /// about 200 bytes.
 pub(crate) const KNOWN_PATHS_MAX: u64 = 64;
 
-/// A path's refusals can count as failures once it has accepted this many requests, with no longer pause between them.
+/// A path's refusals can count as failures once it has accepted this many requests, with no longer pause since.
 pub(crate) const ACCEPTANCE_CREDIT_MIN: u32 = 10;
 pub(crate) const ACCEPTANCE_GAP_MAX: Duration = Duration::from_mins(2);
 /// Each refusal between those cancels this many, so a path that refuses a quarter of its requests is never judged.
 pub(crate) const REFUSAL_COST: u32 = 3;
 /// The credit is capped, so that a few refusals after a long good run still cancel it.
 pub(crate) const ACCEPTANCE_CREDIT_MAX: u32 = 20;
-/// One or two clients that are refused may have an expired session, or guess passwords.
-pub(crate) const REFUSED_CLIENTS_MIN: usize = 3;
+/// Fewer refusals in a row, or fewer clients, may only have mistyped passwords or expired sessions.
+pub(crate) const REFUSALS_MIN: u32 = 20;
+pub(crate) const REFUSED_CLIENTS_MIN: usize = 5;
 
 /// The largest body of a form whose visitor waits for the task, and not for the upload. It takes about two seconds on a
 /// slow mobile link.

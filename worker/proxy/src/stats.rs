@@ -422,7 +422,7 @@ mod tests {
             record.count(status, Duration::ZERO);
         };
         for status in [StatusCode::SEE_OTHER, StatusCode::FORBIDDEN] {
-            for client in 1..=10 {
+            for client in 1..=27 {
                 post(client, status);
             }
         }

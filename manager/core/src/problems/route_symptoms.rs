@@ -260,7 +260,10 @@ fn for_refusals(service: &Service, status: u16) -> (String, String) {
         _ => "Check whether its validation, the data that it checks against, or the site's forms and scripts have changed."
             .to_owned(),
     };
-    let fix = format!("{} may show why. {advice}", logs_command(&service.spec.name));
+    let fix = format!(
+        "{} may show why. {advice} If the path is closed on purpose, let it answer with status 410.",
+        logs_command(&service.spec.name)
+    );
     (cause.to_owned(), fix)
 }
 
