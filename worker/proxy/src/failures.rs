@@ -5,14 +5,15 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::IpAddr;
 use std::time::Instant;
 
 use hyper::Method;
 use shoal_proto::model::{FailureKind, FailureSummary};
 
 use crate::limits::{
-    FAILURES_OF_ONE_TASK_MIN, PATH_PREFIXES_MAX, PATH_WORD_BYTES_MAX, SUMMARIZED_FAILURE_AGE_MAX,
-    SUMMARIZED_FAILURES_MAX, SUMMARIZED_FAILURES_MIN, SUMMARIZED_PERCENT_MIN,
+    CLIENTS_OF_ONE_TASK_MIN, FAILURES_OF_ONE_TASK_MIN, PATH_PREFIXES_MAX, PATH_WORD_BYTES_MAX,
+    SUMMARIZED_FAILURE_AGE_MAX, SUMMARIZED_FAILURES_MAX, SUMMARIZED_FAILURES_MIN, SUMMARIZED_PERCENT_MIN,
 };
 
 /// A client can invent other methods, and so write any word into an alert.
@@ -35,6 +36,8 @@ pub(crate) struct Failure {
     pub(crate) request: Option<String>,
     /// `None` if the request went to no task.
     pub(crate) task: Option<String>,
+    /// `None` if it is no longer known.
+    pub(crate) client: Option<IpAddr>,
 }
 
 impl Failures {
@@ -64,7 +67,8 @@ impl Failures {
     fn only_task(&self) -> Option<String> {
         let task = &self.latest.front()?.task;
         let is_only = self.latest.iter().all(|failure| failure.task == *task);
-        if is_only && self.latest.len() >= FAILURES_OF_ONE_TASK_MIN {
+        let clients: BTreeSet<IpAddr> = self.latest.iter().filter_map(|failure| failure.client).collect();
+        if is_only && self.latest.len() >= FAILURES_OF_ONE_TASK_MIN && clients.len() >= CLIENTS_OF_ONE_TASK_MIN {
             return task.clone();
         }
         None
@@ -155,28 +159,34 @@ mod tests {
                 kind,
                 request: Some(request.to_owned()),
                 task: None,
+                client: None,
             });
         }
     }
 
     #[test]
-    fn a_task_is_named_only_if_it_has_had_all_of_many_failures() {
+    fn a_task_is_named_only_if_it_has_had_all_failures_of_several_clients() {
         let at = Instant::now();
-        let mut failures = Failures::default();
-        let mut after = |count: usize, task: &str| {
-            for _ in 0..count {
+        let named_after = |requests: &[(&str, u8)]| {
+            let mut failures = Failures::default();
+            for (task, client) in requests {
                 failures.add(Failure {
                     at,
                     kind: ERROR,
                     request: None,
-                    task: Some(task.to_owned()),
+                    task: Some((*task).to_owned()),
+                    client: Some(IpAddr::from([192, 0, 2, *client])),
                 });
             }
             failures.summary(at).task
         };
-        assert_eq!(after(FAILURES_OF_ONE_TASK_MIN - 1, "web.2"), None);
-        assert_eq!(after(1, "web.2").as_deref(), Some("web.2"));
-        assert_eq!(after(1, "web.1"), None);
+        let four_clients = [("web.2", 1), ("web.2", 2), ("web.2", 3), ("web.2", 4)];
+        let mut requests = four_clients.repeat(2);
+        assert_eq!(named_after(&requests).as_deref(), Some("web.2"));
+        assert_eq!(named_after(&four_clients), None);
+        assert_eq!(named_after(&[("web.2", 1); 20]), None);
+        requests.push(("web.1", 1));
+        assert_eq!(named_after(&requests), None);
     }
 
     #[test]

@@ -73,6 +73,7 @@ impl Guard for Guards {
                 kind: FailureKind::Truncated,
                 request: None,
                 task: Some(lease.backend.counters.name.clone()),
+                client: None,
             });
             lease.backend.counters.add_truncated();
         }

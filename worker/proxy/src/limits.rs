@@ -149,6 +149,8 @@ pub(crate) const SUMMARIZED_FAILURES_MAX: usize = 20;
 pub(crate) const SUMMARIZED_FAILURES_MIN: usize = 3;
 /// This many failures go to the same one of two tasks by chance less than once in a hundred times.
 pub(crate) const FAILURES_OF_ONE_TASK_MIN: usize = 8;
+/// With sticky sessions, the bad requests of one client all go to one task.
+pub(crate) const CLIENTS_OF_ONE_TASK_MIN: usize = 4;
 /// The summary omits older failures, as the node's error rate does.
 pub(crate) const SUMMARIZED_FAILURE_AGE_MAX: Duration = Duration::from_mins(3);
 /// The summary's entries must cover this share of the failures. The rest may be a scanner's.

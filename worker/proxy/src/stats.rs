@@ -274,6 +274,7 @@ impl Record {
             kind,
             request: request_name(&self.method, &self.url, &route.name),
             task: self.task.as_ref().map(|task| task.name.clone()),
+            client: Some(self.client),
         };
         lock(&route.failures).add(failure);
     }
