@@ -134,8 +134,7 @@ fn routes_before(
                 Some(Exemption::Down)
             } else if failing.contains(url.as_str()) {
                 Some(Exemption::Failing)
-            } else if missing_dependency(tables, service).is_some() {
-                // The probes may not have noticed that yet, and a revert would remove the service again.
+            } else if may_keep_old_address(tables, revision, service) {
                 Some(Exemption::MissingDependency)
             } else {
                 None
@@ -144,6 +143,13 @@ fn routes_before(
         }
     }
     routes
+}
+
+/// Returns whether the release leaves a site as it is, while a service that it depends on is missing. The site may fail
+/// until its restart, although the release creates that service again. A revert would only remove it once more.
+fn may_keep_old_address(tables: &Tables, revision: &StackRevision, site: &Service) -> bool {
+    let is_changed = tables.entry_named(revision.id, &site.spec.name).is_some();
+    !is_changed && missing_dependency(tables, site).is_some()
 }
 
 /// Returns the specs that the stack has once the release has succeeded, except those of stopped services.
