@@ -137,12 +137,12 @@ pub(super) fn killed_task(tables: &Tables, site: &Service, since: Timestamp) -> 
     };
     let task = tables.service_tasks(site.id).find(|task| was_killed(task))?;
     let cause = format!(
-        "This began after task {} was killed at {}, so it could not clean up.",
+        "Task {} was killed shortly before, at {}.",
         task_name(task),
         utc(task.status.timestamp)
     );
-    let fix = "If the log names a lock or an unfinished record that the killed task has left in a file, a cache or a \
-               database, remove that, as with DEL in redis-cli. A restart does not.";
+    let fix = "If the log names a lock or an unfinished record, the killed task may have left it in a file, a cache or a \
+               database. Remove it there, because a restart does not.";
     Some((cause, fix.to_owned()))
 }
 

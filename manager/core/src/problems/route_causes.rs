@@ -187,8 +187,8 @@ fn join(leads: Vec<(String, String)>) -> (String, String) {
 struct Evidence {
     /// The causes and their fixes.
     leads: Vec<(String, String)>,
-    /// The cause and the fix for an error that may be unrelated. They follow the general advice.
-    doubtful: Option<(String, String)>,
+    /// The causes that may be unrelated, and their fixes. They follow all other advice.
+    doubtful: Vec<(String, String)>,
     rules_out_restart: bool,
     /// Nothing points to a host or to a server outside the stack.
     may_follow_command: bool,
@@ -222,9 +222,9 @@ impl Evidence {
         let is_waiting = matches!(activity, Activity::Waiting(..));
         let hangs = symptom(check, url, fault) == Some(ProbeFault::Timeout);
         let vague = logged.take_if(|logged| hangs && logged.error.is_vague());
-        let mut doubtful = None;
+        let mut doubtful = Vec::new();
         if !is_waiting {
-            doubtful = vague.map(|logged| logged.beside_hang());
+            doubtful.extend(vague.map(|logged| logged.beside_hang()));
         }
         logged.take_if(|logged| {
             let adds_nothing_to_wait = matches!(
@@ -254,6 +254,10 @@ impl Evidence {
             && !repeats_mount_fault
         {
             leads.push((logged.cause, logged.fix));
+        }
+        // Without a failing probe, a killed task's successor serves the other pages.
+        if fault.is_none() && error.is_none_or(LoggedError::is_vague) {
+            doubtful.extend(onset.and_then(|onset| killed_task(check.tables, service, onset)));
         }
         Self {
             leads,
@@ -336,16 +340,9 @@ fn lesser_suspect(
         let mut services = std::iter::once(service).chain(dependencies.servers_of(service));
         return services.find_map(|service| change_besides_restart(check, service, onset));
     }
-    // A known fault has probably made the task or the job fail too.
-    let is_unexplained = evidence.leads.is_empty() || evidence.error.is_some_and(LoggedError::is_vague);
-    // Without a failing probe, the task's successor serves the other pages.
-    if is_unexplained
-        && fault.is_none()
-        && let Some(kill) = killed_task(tables, service, onset)
-    {
-        return Some(kill);
-    }
     let mut change = change_or_restart(check, service, dependencies, onset);
+    // A known fault of the server has probably made the job fail too.
+    let is_unexplained = evidence.leads.is_empty() || evidence.error.is_some_and(LoggedError::is_vague);
     if change.is_none() && is_unexplained {
         change = failed_job(tables, service, dependencies, onset);
     }

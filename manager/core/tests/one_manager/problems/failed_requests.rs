@@ -109,7 +109,7 @@ fn errors_that_follow_a_kill_name_it() {
         send(&mut swarm, partial_errors("web", FailureSummary::default()));
         swarm.wait(400);
         let cause = &swarm.announced()[0].problem.cause;
-        assert_eq!(cause.contains("after task web.1 was killed"), is_named, "{cause}");
+        assert_eq!(cause.contains("Task web.1 was killed"), is_named, "{cause}");
     }
 }
 
