@@ -23,6 +23,9 @@ pub struct TaskActivity {
     pub mount_fault: Option<MountFault>,
     #[serde(default)]
     pub main_client: Option<MainClient>,
+    /// It has a TCP server, but no other container can reach that.
+    #[serde(default)]
+    pub listens_only_on_loopback: bool,
     /// The latest commands that users have run in the task, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub user_commands: Vec<UserCommand>,

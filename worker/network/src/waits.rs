@@ -27,6 +27,7 @@ pub struct WaitObserver {
     /// The inodes of the other DNS sockets in the previous observation.
     previous_lookups: BTreeSet<u32>,
     main_client: Option<MainClient>,
+    listens_only_on_loopback: bool,
 }
 
 impl WaitObserver {
@@ -38,6 +39,7 @@ impl WaitObserver {
     pub fn observe(&mut self, namespace: &Path) -> io::Result<Option<BTreeSet<PeerWait>>> {
         let sockets = Sockets::read(namespace)?;
         self.main_client = main_client(&sockets);
+        self.listens_only_on_loopback = listens_only_on_loopback(&sockets);
         Ok(self.waits(&sockets))
     }
 
@@ -45,6 +47,12 @@ impl WaitObserver {
     #[must_use]
     pub fn main_client(&self) -> Option<MainClient> {
         self.main_client
+    }
+
+    /// Returns whether, in the last observation, the container had a TCP server that only it could reach, and no other.
+    #[must_use]
+    pub fn listens_only_on_loopback(&self) -> bool {
+        self.listens_only_on_loopback
     }
 
     fn waits(&mut self, sockets: &Sockets) -> Option<BTreeSet<PeerWait>> {
@@ -107,6 +115,12 @@ fn main_client(sockets: &Sockets) -> Option<MainClient> {
     let (address, connections) = counts.into_iter().max_by_key(|(_, count)| *count)?;
     let is_main = connections >= MAIN_CLIENT_CONNECTIONS_MIN && connections * 2 > total;
     is_main.then_some(MainClient { address, connections })
+}
+
+fn listens_only_on_loopback(sockets: &Sockets) -> bool {
+    let mut addresses = sockets.listening_addresses.clone();
+    addresses.retain(|address| *address != ResolverPorts::ADDRESS);
+    !addresses.is_empty() && addresses.iter().all(IpAddr::is_loopback)
 }
 
 /// The embedded resolver's port may have been translated.
@@ -251,6 +265,21 @@ mod tests {
             sockets.tcp.push(connection);
             let waits = WaitObserver::default().waits(&sockets).unwrap();
             assert_eq!(!waits.is_empty(), is_wait, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_embedded_resolver_is_no_server_on_loopback() {
+        for (addresses, expected) in [
+            ("127.0.0.11", false),
+            ("127.0.0.11 127.0.0.1 ::1", true),
+            ("127.0.0.11 127.0.0.1 0.0.0.0", false),
+        ] {
+            let sockets = Sockets {
+                listening_addresses: addresses.split(' ').map(|text| text.parse().unwrap()).collect(),
+                ..Sockets::default()
+            };
+            assert_eq!(listens_only_on_loopback(&sockets), expected, "{addresses}");
         }
     }
 

@@ -34,7 +34,7 @@ use super::server_changes::{
     ambiguous_server, competing_client, failed_job, readdressed_server, recreated_server, restarted_server,
 };
 use super::sign_in::{sign_in_release, sign_in_suspicion};
-use super::site_logs::{logged_cause, rules_out_restart};
+use super::site_logs::logged_cause;
 use super::site_mounts::{is_effect_of, mount_cause, outdated_file};
 use super::slots::Slots;
 use super::task_fixes::{for_slow_stop, restart_command};
@@ -238,6 +238,7 @@ impl Evidence {
         });
         let error = logged.as_ref().map(|logged| logged.error);
         let faulty_server = logged.as_ref().and_then(|logged| logged.faulty_server);
+        let rules_out_restart = logged.as_ref().is_some_and(|logged| logged.rules_out_restart);
         match activity {
             // Long polls look like a server that hangs.
             Activity::Waiting(..) if error == Some(LoggedError::WebServerLimit) => {}
@@ -263,7 +264,7 @@ impl Evidence {
             leads,
             doubtful,
             may_follow_command: !has_faulty_mount && error.is_none_or(may_follow_command),
-            rules_out_restart: has_faulty_mount || error.is_some_and(rules_out_restart),
+            rules_out_restart: has_faulty_mount || rules_out_restart,
             error,
             faulty_server,
         }

@@ -3,7 +3,7 @@
 use shoal_proto::model::{LoggedError, Service, ServiceId, Timestamp};
 
 use super::check::{Check, sentence};
-use super::task_fixes::{logs_command, restart_command};
+use super::task_fixes::{logs_command, restart_command, server_restart};
 use super::waits::{Link, Peer, peer_at, reported_tasks};
 use crate::alerts::LOG_OF_TASK;
 use crate::explain::logged_errors::{describe, remedy};
@@ -29,6 +29,8 @@ pub(super) struct LoggedCause {
     pub(super) error: LoggedError,
     /// The server at which the error arises. `None` if it is the site's own, or concerns the site's requests.
     pub(super) faulty_server: Option<ServiceId>,
+    /// A new container or a lost connection cannot be behind the error, so a recent restart is no suspect.
+    pub(super) rules_out_restart: bool,
     pub(super) cause: String,
     pub(super) fix: String,
 }
@@ -70,6 +72,11 @@ pub(super) fn logged_cause(
         Some(_) | None => of_site?,
     };
     let mut cause = format!("{LOG_OF_TASK} {} reports {}.", task_name(link.task), describe(error));
+    if error == LoggedError::ConnectionRefused
+        && let Some(found) = server_on_loopback(check, servers, &cause)
+    {
+        return Some(found);
+    }
     let may_be_of_node = matches!(
         error,
         LoggedError::Unreachable
@@ -139,8 +146,32 @@ pub(super) fn logged_cause(
     Some(LoggedCause {
         error,
         faulty_server: arises_at_server.then_some(link.service.id),
+        rules_out_restart: rules_out_restart(error),
         cause,
         fix,
+    })
+}
+
+/// Explains refused connections by a server that no other container can reach. `symptom` begins the cause.
+fn server_on_loopback(check: &Check<'_>, servers: &[&Service], symptom: &str) -> Option<LoggedCause> {
+    let mut links = servers
+        .iter()
+        .flat_map(|server| reported_tasks(check.tables, check.observed, server));
+    let link = links.find(|link| link.activity.listens_only_on_loopback)?;
+    let name = &link.service.spec.name;
+    Some(LoggedCause {
+        error: LoggedError::ConnectionRefused,
+        faulty_server: Some(link.service.id),
+        rules_out_restart: true,
+        cause: format!(
+            "{symptom} Task {} listens only on localhost, which other containers cannot reach.",
+            task_name(link.task)
+        ),
+        fix: format!(
+            "Make {name} listen on 0.0.0.0. That is bind in Redis, and listen_addresses in PostgreSQL, where ALTER \
+             SYSTEM may have set it. Then deploy it, or restart it with {}.",
+            server_restart(&link.service.spec)
+        ),
     })
 }
 
@@ -173,9 +204,7 @@ fn connection_holder<'a>(check: &Check<'a>, site: &'a Service) -> Option<(&'a st
     }
 }
 
-/// Returns whether a new container or a lost connection cannot be behind the error, so that a recent restart is no
-/// suspect.
-pub(super) fn rules_out_restart(error: LoggedError) -> bool {
+fn rules_out_restart(error: LoggedError) -> bool {
     matches!(
         error,
         LoggedError::DamagedData

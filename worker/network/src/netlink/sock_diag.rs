@@ -128,6 +128,8 @@ impl Listeners {
 pub(crate) struct Sockets {
     /// The TCP ports that have a listener, on any address.
     pub(crate) listening: BTreeSet<u16>,
+    /// The addresses of those listeners.
+    pub(crate) listening_addresses: BTreeSet<IpAddr>,
     pub(crate) tcp: Vec<TcpConnection>,
     /// The peers of the connected UDP sockets, by inode.
     pub(crate) udp: BTreeMap<u32, SocketAddr>,
@@ -159,7 +161,11 @@ impl Sockets {
             let request = SocketMessage::list_request(family, libc::IPPROTO_TCP as u8, LISTENING | CONNECTED);
             for socket in channel.dump(request.with_tcp_info())? {
                 if socket.state() == Some(LISTEN) {
-                    sockets.listening.extend(socket.local().map(|(_, port)| port));
+                    let Some((address, port)) = socket.local() else {
+                        continue;
+                    };
+                    sockets.listening.insert(port);
+                    sockets.listening_addresses.insert(address.to_canonical());
                 } else {
                     sockets.tcp.extend(socket.tcp_connection());
                 }

@@ -6,7 +6,7 @@ use shoal_proto::model::{
     FailingRoute, FailureKind, FailureSummary, HealthReport, LoggedError, Problem, TaskActivity, TaskLoad,
 };
 
-use super::waits::{chain_of_services, observed, send, task};
+use super::waits::{chain_of_services, chain_with, observed, send, task};
 use super::{SITE, Swarm, service, with_routes};
 
 fn partial_errors(service: &str, failures: FailureSummary) -> HealthReport {
@@ -35,6 +35,7 @@ fn fail_orders(kind: FailureKind, load: TaskLoad) -> Problem {
         let mut report = partial_errors("shop_web", failures);
         if observed(&swarm).contains(&"shop_web") {
             report.task_activity.push(TaskActivity {
+                listens_only_on_loopback: false,
                 task: task(&swarm, "shop_web").id,
                 load,
                 wait: None,
@@ -133,4 +134,30 @@ fn refused_forms_get_the_advice_for_their_status() {
         assert!(problem.cause.contains("refuses them for every visitor"), "{problem:?}");
         assert!(problem.fix.contains(advice), "{problem:?}");
     }
+}
+
+#[test]
+fn a_server_on_localhost_explains_refused_connections() {
+    let mut swarm = chain_with(|spec| spec.task.container.env.push("DATABASE_HOST=db".to_owned()));
+    for _ in 0..80 {
+        let mut report = partial_errors("shop_web", FailureSummary::default());
+        for name in observed(&swarm) {
+            report.task_activity.push(TaskActivity {
+                task: task(&swarm, name).id,
+                load: TaskLoad::Idle,
+                wait: None,
+                logged_error: (name == "shop_web").then_some(LoggedError::ConnectionRefused),
+                logged_since: None,
+                mount_fault: None,
+                main_client: None,
+                listens_only_on_loopback: name != "shop_web",
+                user_commands: Vec::new(),
+            });
+        }
+        send(&mut swarm, report);
+        swarm.wait(5);
+    }
+    let problem = &swarm.announced()[0].problem;
+    assert!(problem.cause.contains("listens only on localhost"), "{problem:?}");
+    assert!(problem.fix.starts_with("Make shop_db listen"), "{problem:?}");
 }

@@ -23,7 +23,7 @@ pub(super) fn chain_of_services() -> Swarm {
     chain_with(|_| {})
 }
 
-fn chain_with(edit: fn(&mut ServiceSpec)) -> Swarm {
+pub(super) fn chain_with(edit: fn(&mut ServiceSpec)) -> Swarm {
     let mut swarm = Swarm::new();
     let spec = Box::new(NetworkSpec {
         name: "net".to_owned(),
@@ -95,6 +95,7 @@ fn fail_and_log(
                 logged_since: None,
                 mount_fault: None,
                 main_client: None,
+                listens_only_on_loopback: false,
                 task: task(swarm, name).id,
                 load: *load,
                 wait: *wait,
@@ -281,6 +282,7 @@ fn the_client_that_has_used_up_the_connections_is_the_one_to_restart() {
         for name in observed(&swarm) {
             report.task_activity.push(TaskActivity {
                 user_commands: Vec::new(),
+                listens_only_on_loopback: false,
                 task: task(&swarm, name).id,
                 load: TaskLoad::Idle,
                 wait: None,
