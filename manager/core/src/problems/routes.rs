@@ -122,7 +122,7 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     let since = failing_since(check, url, fault);
     let release_until = excuses::for_released_site(check, service);
     let is_slow = fault == Some(ProbeFault::Slow);
-    let may_escalate = !has_warning(tables, url) || mean_error_percent(check, url) >= ROUTE_ESCALATION_PERCENT.into();
+    let extent = extent(check, service, url, probe.as_ref(), error_rate);
     let logged_error = own_error(check, service);
     let finding = if is_slow {
         check.add(Rule::RouteSlow, &format!("Requests to {url} are slow"), &cause, &fix)
@@ -153,15 +153,14 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     // A site with several names gives one message.
     finding.suspects.extend(route_suspects(tables, service));
     finding.expected_until = release_until.unwrap_or_default();
-    let has_failing_probe = fault.is_some() && !is_slow;
     if let Some(until) = maintenance_until {
         finding.add_texts("A node's maintenance may explain that.", "");
         // The next evaluation after the maintenance lets it fire, with its real severity.
         finding.expected_until = until + PROBLEM_SLOW_PERIOD * 2;
-    } else if is_known_down || has_failing_probe || (most_fail && may_escalate) {
+    } else if is_known_down || extent == Extent::Outage {
         finding.delay = ROUTE_DOWN_DELAY;
         finding.problem.severity = Severity::Critical;
-    } else if may_escalate && error_rate.is_some_and(|rate| rate.percent >= ROUTE_DOWN_PERCENT) {
+    } else if extent == Extent::Half {
         finding.problem.severity = Severity::Critical;
     }
 }
@@ -206,6 +205,39 @@ fn cause_at_proxy(
         return short_timeout(check, service, url);
     }
     handshake
+}
+
+/// How much of a route fails.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    Minor,
+    /// At least half of the recent requests, which may be a burst.
+    Half,
+    Outage,
+}
+
+/// Once a warning is open, it takes more to make it critical, because that gives a second message.
+fn extent(
+    check: &Check<'_>,
+    service: &Service,
+    url: &str,
+    probe: Option<&FailingProbe>,
+    error_rate: Option<ErrorRate>,
+) -> Extent {
+    let has_warning = has_warning(check.tables, url);
+    if let Some(probe) = probe.filter(|probe| probe.fault != ProbeFault::Slow) {
+        // A probe that reaches the one task at which visitors fail shows nothing new.
+        let is_known_task = only_failing_task(check, service, url).is_some_and(|task| task_name(task) == probe.task);
+        if !has_warning || !is_known_task {
+            return Extent::Outage;
+        }
+    }
+    let may_escalate = !has_warning || mean_error_percent(check, url) >= ROUTE_ESCALATION_PERCENT.into();
+    match error_rate {
+        Some(rate) if may_escalate && rate.is_down => Extent::Outage,
+        Some(rate) if may_escalate && rate.percent >= ROUTE_DOWN_PERCENT => Extent::Half,
+        Some(_) | None => Extent::Minor,
+    }
 }
 
 fn has_warning(tables: &Tables, url: &str) -> bool {

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    FailingRoute, FailureKind, FailureSummary, HealthReport, LoggedError, Problem, TaskActivity, TaskLoad,
+    FailingRoute, FailureKind, FailureSummary, HealthReport, LoggedError, ProbeFault, ProbeFinding, Problem, Severity,
+    TaskActivity, TaskLoad,
 };
 
+use super::advice::probed;
 use super::waits::{chain_of_services, chain_with, observed, send, task};
 use super::{SITE, Swarm, service, with_routes};
 
@@ -160,4 +162,30 @@ fn a_server_on_localhost_explains_refused_connections() {
     let problem = &swarm.announced()[0].problem;
     assert!(problem.cause.contains("listens only on localhost"), "{problem:?}");
     assert!(problem.fix.starts_with("Make shop_db listen"), "{problem:?}");
+}
+
+#[test]
+fn a_probe_of_the_known_faulty_replica_gives_no_second_message() {
+    for (probed_task, severity) in [("web.1", Severity::Warning), ("web.2", Severity::Critical)] {
+        let mut swarm = Swarm::new();
+        swarm.create(probed(service("web", 3)));
+        swarm.wait(1000);
+        let failures = FailureSummary {
+            kinds: BTreeSet::from([FailureKind::Status(500)]),
+            task: Some("web.1".to_owned()),
+            ..FailureSummary::default()
+        };
+        let mut report = partial_errors("web", failures);
+        send(&mut swarm, report.clone());
+        swarm.wait(400);
+        report.route_probes.push(ProbeFinding {
+            url: SITE.to_owned(),
+            task: probed_task.to_owned(),
+            fault: ProbeFault::Status(500),
+            is_late: false,
+        });
+        send(&mut swarm, report);
+        swarm.wait(200);
+        assert_eq!(swarm.announced()[0].problem.severity, severity);
+    }
 }
