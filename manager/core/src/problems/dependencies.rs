@@ -67,7 +67,8 @@ impl<'a> Dependencies<'a> {
             if is_external {
                 found.external.push(other);
             }
-            let is_near = can_be_needed(other) && (is_in_stack || is_external || is_backend(other));
+            let is_near_in_stack = is_in_stack && !is_cut_off(tables, &service.spec, &other.spec);
+            let is_near = can_be_needed(other) && (is_near_in_stack || is_external || is_backend(other));
             if is_near && (routes.is_some() || looks_like_client(&service.spec, &other.spec)) {
                 found.neighbours.push(other);
             }
@@ -261,6 +262,12 @@ fn has_volume(spec: &ServiceSpec) -> bool {
         .mounts
         .iter()
         .any(|mount| matches!(mount.kind, MountKind::Volume { .. }))
+}
+
+/// Returns whether both services have networks, but none in common, and the client's settings do not name the other.
+fn is_cut_off(tables: &Tables, client: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let have_networks = !client.task.networks.is_empty() && !other.task.networks.is_empty();
+    have_networks && !share_network(tables, client, other) && !names_host(client, other)
 }
 
 fn share_network(tables: &Tables, one: &ServiceSpec, other: &ServiceSpec) -> bool {

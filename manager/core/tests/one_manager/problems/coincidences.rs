@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    ActorKind, ControlRequest, FailingRoute, FailureSummary, FillingDisk, HealthReport, Mount, MountKind, NodePressure,
-    RestartCondition, Rule, ServiceSpec, Severity, TaskReport, TaskState, TaskStatus,
+    ActorKind, ControlRequest, FailingRoute, FailureSummary, FillingDisk, HealthReport, Mount, MountKind, NetworkSpec,
+    NodePressure, RestartCondition, Rule, ServiceSpec, Severity, TaskReport, TaskState, TaskStatus,
 };
 
 use super::super::host::{SESSION, node};
 use super::causes::expect;
+use super::surroundings::attached;
 use super::{SITE, Swarm, WORKER_SESSION, in_stack, on_manager, on_worker, service, shop, with_routes, worker};
 
 fn site(image: &str, replicas: u64) -> ServiceSpec {
@@ -95,6 +96,32 @@ fn maintenance_does_not_excuse_a_site_without_replicas() {
     swarm.fail_routes(&[SITE]);
     swarm.wait(100);
     swarm.assert_outage("has 0 replicas");
+}
+
+#[test]
+fn a_site_is_not_listed_under_a_service_on_another_network() {
+    for (network_of_site, messages) in [("back", 1), ("front", 2)] {
+        let mut swarm = Swarm::new();
+        for name in ["back", "front"] {
+            let spec = Box::new(NetworkSpec {
+                name: name.to_owned(),
+                ..NetworkSpec::default()
+            });
+            swarm.host.request(ControlRequest::CreateNetwork { spec }).unwrap();
+        }
+        let on_network = |network: &str, spec: ServiceSpec| {
+            let mut spec = attached("alias", spec);
+            spec.task.networks[0].target = network.to_owned();
+            spec
+        };
+        swarm.create(on_network(network_of_site, site("web", 1)));
+        swarm.create(on_network("back", in_stack("shop", "db", service("db", 1))));
+        swarm.wait(1000);
+        swarm.crashing_image = Some("db");
+        swarm.fail_routes(&[SITE]);
+        swarm.wait(400);
+        assert_eq!(swarm.announced().len(), messages, "{:#?}", swarm.announced());
+    }
 }
 
 #[test]
