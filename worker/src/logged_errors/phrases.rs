@@ -588,6 +588,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         LoggedError::MissingFile,
         &[
             "filenotfounderror",
+            "templatenotfound: ",
+            "templatedoesnotexist: ",
             "can't open file '*no such file",
             "enoent: no such file",
             "failed to open stream: no such file",

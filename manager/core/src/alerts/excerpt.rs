@@ -20,7 +20,7 @@ pub(crate) const LOG_OF_TASK: &str = "The log of task";
 /// These follow the name of the task for which a site waits.
 pub(crate) const SERVER_IS_BUSY: &str = "is busy, as with a slow query or too many requests";
 pub(crate) const SERVER_IS_IDLE: &str =
-    "is idle, so it hangs or is paused, or all of its workers wait, as for a lock, a replica or its disk";
+    "is idle, so it hangs or is paused, or the requests wait, as for a lock, a blocking command, a replica or its disk";
 
 /// The words with which common programs and log formats mark an error.
 const ERROR_WORDS: [&str; 8] = [

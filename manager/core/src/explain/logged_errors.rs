@@ -41,8 +41,8 @@ const FOR_API_FORBIDDEN: &str = "at that server's provider, check the key's perm
 const FOR_API_QUOTA: &str = "raise the quota at that provider, or call it less often";
 const FOR_API_FAILURE: &str = "repair the server that the log names, or look at its provider's status page";
 const FOR_REFUSED_VALUE: &str = "keep the constraint, and correct the value or the row that the log names; if a \
-    column is null, restore its default, or enable the trigger that fills it; if the schema has changed on purpose, \
-    deploy the version that matches it";
+    column is null, restore its default, or enable the trigger that fills it; an enum gets a new value with ALTER \
+    TYPE NAME ADD VALUE; if the schema has changed on purpose, deploy the version that matches it";
 const FOR_DEADLOCK: &str =
     "stop the job or session that changes the same rows; then make both lock them in the same order";
 const FOR_TRANSACTION_IDS: &str =
@@ -203,7 +203,9 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::ClosedConnection => "that it uses a connection that has been closed",
         LoggedError::MissingDatabase => "that the database does not exist",
         LoggedError::Schema => "that a table or a column does not exist",
-        LoggedError::QueryMismatch => "that a query does not match the database's types, functions or constraints",
+        LoggedError::QueryMismatch => {
+            "that a query does not match the database's types, functions, views or constraints"
+        }
         LoggedError::QueryError => "that the database answers a query with an error",
         LoggedError::MissingPartition => "that a table has no partition for a new row",
         LoggedError::DatabaseNotReady => "that the database is starting, recovering or shutting down",

@@ -357,9 +357,9 @@ fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, f
             cause += " A later revision has run a pre_start step, such as a migration, which a rollback does not undo.";
         }
         let fix = format!(
-            "The site runs its newer version again, so nothing is urgent. The earlier one may not work with today's \
-             data: `shoal service logs --since 24h {site}` shows its errors. Instead of that rollback, correct the \
-             project's files, and deploy again, as with `shoal up` in its directory."
+            "The site runs its newer version again, with any fault for which you rolled it back. The earlier one may not \
+             work with today's data: `shoal service logs --since 24h {site}` shows its errors. If it has none, repeat \
+             the rollback. Otherwise correct the project's files, and deploy again, as with `shoal up` in its directory."
         );
         return (cause, fix);
     }

@@ -209,7 +209,8 @@ fn for_slow_server(server: &Service, port: u16) -> String {
     if port == REDIS_PORT {
         return format!(
             "If it is Redis, `shoal service exec {name} redis-cli slowlog get` lists its slow commands. If someone has \
-             paused its clients, `shoal service exec {name} redis-cli client unpause` resumes them. {network} If it \
+             paused its clients, `shoal service exec {name} redis-cli client unpause` resumes them. A blocking command \
+             such as BLPOP delays all others on its connection, so the program must give it its own. {network} If it \
              hangs, restart it with {restart}."
         );
     }

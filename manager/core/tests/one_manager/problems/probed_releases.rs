@@ -503,7 +503,7 @@ fn a_rollback_that_breaks_its_site_is_not_blamed_on_the_project_s_files() {
         problem.cause.starts_with("It was a rollback to revision 1."),
         "{problem:?}"
     );
-    assert!(problem.fix.contains("Instead of that rollback"), "{problem:?}");
+    assert!(problem.fix.contains("The earlier one may not work"), "{problem:?}");
 }
 
 #[test]
