@@ -25,7 +25,8 @@ use crate::labels::routes::effective_routes;
 use crate::names::name_list;
 use crate::predicates::update_state;
 use crate::reconcile::job::is_scaled_to_zero;
-use crate::releases::replaced_volumes::{replaced_volumes, unused_data};
+use crate::releases::postgres_data::moved_data;
+use crate::releases::replaced_volumes::replaced_volumes;
 use crate::releases::route_guards::{describe_reverted_guards, missing_routes, reverted_guards};
 use crate::store::Tables;
 use crate::volumes::default_backups;
@@ -76,10 +77,10 @@ pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now:
     warnings
 }
 
-/// Describes an update that has led a database away from its data.
+/// Describes an update that has led PostgreSQL away from its data.
 fn of_data_directory(before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
     let name = &service.spec.name;
-    let change = unused_data(before, &service.spec)?;
+    let change = moved_data(before, &service.spec)?;
     let title = format!("Service {name} no longer has its earlier data");
     let cause = format!("Since its last update, {change}.");
     let fix = format!(

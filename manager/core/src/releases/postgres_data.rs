@@ -9,7 +9,7 @@ use shoal_proto::model::{Mount, MountKind, ServiceSpec};
 const USUAL_DIRECTORY: &str = "/var/lib/postgresql/data";
 
 /// Returns a clause if the data directory is no longer the one in the same volume or host path.
-pub(super) fn moved_data(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
+pub(crate) fn moved_data(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
     let old = data_directory(before)?;
     let new = data_directory(after)?;
     if old == new {

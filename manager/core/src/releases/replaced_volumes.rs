@@ -6,10 +6,9 @@ use shoal_proto::model::{Mount, MountKind, ServiceSpec};
 use shoal_syntax::label::FILL_FROM;
 
 use super::postgres_data::{follows_mount, moved_data};
-use super::redis_data::ignored_snapshot;
 use crate::store::mounts::{is_per_task, written_volumes};
 
-/// Returns one clause for each such volume. If there is none, a database may have stopped using its data instead.
+/// Returns one clause for each such volume. If there is none, the data may have left its volume instead.
 pub(crate) fn replaced_volumes(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     let mut changes = Vec::new();
     for mount in &before.task.container.mounts {
@@ -60,14 +59,9 @@ pub(crate) fn replaced_volumes(before: &ServiceSpec, after: &ServiceSpec) -> Vec
         }
     }
     if changes.is_empty() {
-        changes.extend(unused_data(before, after));
+        changes.extend(moved_data(before, after));
     }
     changes
-}
-
-/// Returns a clause if a database's new settings keep it from loading the data in its volume.
-pub(crate) fn unused_data(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
-    moved_data(before, after).or_else(|| ignored_snapshot(before, after))
 }
 
 fn volume_name(mount: &Mount) -> Option<&str> {
