@@ -45,6 +45,7 @@ mod gate;
 mod health;
 mod held;
 mod history;
+mod host_paths;
 mod host_usage;
 mod image_subpath;
 mod keeper;

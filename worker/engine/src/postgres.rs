@@ -11,7 +11,6 @@ mod claims;
 mod command;
 mod installation;
 mod locations;
-mod paths;
 mod processes;
 mod shared_ipc;
 mod start_gap;

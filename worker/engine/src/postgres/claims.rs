@@ -9,9 +9,9 @@ use shoal_fs::mount_table;
 
 use super::command::{data_directories, is_server};
 use super::locations::{Location, mount_table_of};
-use super::paths::{on_host, writes_to_host};
 use super::processes::served_directories;
 use crate::containers::Containers;
+use crate::host_paths::{on_host, writes_to_host};
 use crate::threads::Threads;
 use crate::{ContainerError, ContainerRecord, ContainerView, RunState};
 

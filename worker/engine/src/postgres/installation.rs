@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::command::SERVER;
-use super::paths::on_host;
 use crate::MountPoint;
+use crate::host_paths::on_host;
 use crate::limits::POSTGRES_SEARCH_ENTRIES;
 
 /// The directories with a subdirectory for each program or version, such as Debian's `/usr/lib/postgresql/17`,
@@ -54,7 +54,7 @@ fn has_server(directory: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::postgres::paths::tests::bind;
+    use crate::host_paths::tests::bind;
 
     fn tree_with(file: &str) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();

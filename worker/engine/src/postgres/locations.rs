@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use shoal_fs::mount_table::{self, MountEntry};
 
-use super::paths::writes_to_host;
 use crate::MountPoint;
+use crate::host_paths::writes_to_host;
 
 /// A directory of a file system, wherever that is mounted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,7 +95,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
-    use crate::postgres::paths::tests::bind;
+    use crate::host_paths::tests::bind;
 
     #[test]
     fn a_directory_is_recognized_by_any_path() {

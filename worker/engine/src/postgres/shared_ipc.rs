@@ -18,10 +18,10 @@ use shoal_runtime::spec::{ContainerId, ContainerSpec, Mount, MountKind, Namespac
 use super::command::data_directories;
 use super::installation::Files;
 use super::locations::{Location, WritableDirectories, mount_table_of};
-use super::paths::{on_host, writes_to_host};
 use super::processes::{ipc_namespace, served_directories};
 use crate::base::Base;
 use crate::containers::Containers;
+use crate::host_paths::{on_host, writes_to_host};
 use crate::keeper::runtime_id;
 use crate::plan::ContainerPlan;
 use crate::{ContainerError, ContainerRecord, ContainerView, RunState};

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use crate::MountPoint;
 
-pub(super) fn writes_to_host(mount: &MountPoint) -> bool {
+pub(crate) fn writes_to_host(mount: &MountPoint) -> bool {
     mount.writable && !is_tmpfs(mount)
 }
 
 /// Returns the mount that has this path of the container, and the path on the host.
-pub(super) fn on_host<'a>(path: &Path, mounts: &'a [MountPoint]) -> Option<(&'a MountPoint, PathBuf)> {
+pub(crate) fn on_host<'a>(path: &Path, mounts: &'a [MountPoint]) -> Option<(&'a MountPoint, PathBuf)> {
     let mount = mounts
         .iter()
         .filter(|mount| path.starts_with(&mount.target))
@@ -25,10 +25,10 @@ fn is_tmpfs(mount: &MountPoint) -> bool {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    pub(in crate::postgres) fn bind(source: &Path, target: &str) -> MountPoint {
+    pub(crate) fn bind(source: &Path, target: &str) -> MountPoint {
         MountPoint {
             kind: "bind".to_owned(),
             name: None,
