@@ -67,6 +67,7 @@ mod postgres;
 mod ps;
 mod recent_starts;
 mod record;
+mod redis;
 mod restart;
 mod restart_policy;
 mod rootfs;

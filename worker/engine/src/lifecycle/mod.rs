@@ -38,6 +38,7 @@ use crate::networking::Networking;
 use crate::notifier::Notifier;
 use crate::plan::parse_signal;
 use crate::postgres::{PostgresServers, StartGap};
+use crate::redis::{append_only_directory, check_loads_snapshot};
 use crate::rootfs::RootFilesystems;
 use crate::runtime_events::KeeperEvents;
 use crate::spec::check_name;
@@ -354,6 +355,10 @@ impl Lifecycle {
         let _claim = self.postgres_servers.claim(&record).await?;
         self.save_start(id).await?;
         self.creator.prepare(id).await?;
+        if let Some(directory) = append_only_directory(&record.config, &record.mounts) {
+            let check = move |(): &()| check_loads_snapshot(&directory);
+            self.threads.run(&(), check).await?;
+        }
         self.start_log_shipper(id).await?;
         let _script_start = self.postgres_start_gap.wait(id).await;
         let permit = self.gate.permit().await;

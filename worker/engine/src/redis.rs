@@ -1,0 +1,98 @@
+//! Refuses to start a Redis that would discard its data.
+//!
+//! With `--appendonly yes`, Redis loads only its append-only file. If it has none yet, it starts empty, and overwrites
+//! its snapshot when it next saves or stops. Even the revert of that release would therefore lose the data.
+
+use std::path::{Path, PathBuf};
+
+use shoal_image::ContainerConfig;
+
+use crate::host_paths::on_host;
+use crate::{ContainerError, MountPoint};
+
+const SNAPSHOT: &str = "dump.rdb";
+
+/// The append-only file before Redis 7, and the directory of those files since.
+const APPEND_ONLY_FILES: [&str; 2] = ["appendonly.aof", "appendonlydir"];
+
+/// The options that give those files other names.
+const RENAMING_OPTIONS: [&str; 3] = ["--appenddirname", "--appendfilename", "--dbfilename"];
+
+/// Returns the host's path of the data directory, if the command certainly turns the append-only file on there.
+pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<PathBuf> {
+    // A shell gets the whole command as one argument.
+    let arguments = config.entrypoint.iter().chain(&config.cmd).flatten();
+    let words = arguments.flat_map(|argument| argument.split_whitespace());
+    let words: Vec<&str> = words.map(|word| word.trim_matches(['"', '\''])).collect();
+    let value_of = |option: &str| words.windows(2).rfind(|pair| pair[0] == option).map(|pair| pair[1]);
+    if value_of("--appendonly") != Some("yes") {
+        return None;
+    }
+    let may_use_other_files = |word: &&str| {
+        let is_configuration = Path::new(word).extension().is_some_and(|extension| extension == "conf");
+        is_configuration || *word == "cd" || RENAMING_OPTIONS.contains(word)
+    };
+    if words.iter().any(may_use_other_files) {
+        return None;
+    }
+    let working_directory = Path::new("/").join(&config.working_dir);
+    let directory = working_directory.join(value_of("--dir").unwrap_or_default());
+    let (mount, path) = on_host(&directory, mounts)?;
+    mount.writable.then_some(path)
+}
+
+/// Fails if the result of [`append_only_directory`] has a snapshot, but no append-only file. Blocks.
+pub(crate) fn check_loads_snapshot(directory: &Path) -> Result<(), ContainerError> {
+    let has = |name: &str| directory.join(name).symlink_metadata().is_ok();
+    if !has(SNAPSHOT) || APPEND_ONLY_FILES.into_iter().any(has) {
+        return Ok(());
+    }
+    Err(ContainerError::Conflict(format!(
+        "Redis would ignore its data in {SNAPSHOT} and overwrite it, because --appendonly yes loads only an append-only \
+         file, and there is none: run it without that option, enter CONFIG SET appendonly yes in redis-cli, wait until \
+         INFO persistence shows aof_rewrite_in_progress:0, and then add the option"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::host_paths::tests::bind;
+
+    #[test]
+    fn the_directory_is_known_only_from_the_command() {
+        let mounts = [bind(Path::new("/volume"), "/data")];
+        for (arguments, expected) in [
+            ("redis-server|--appendonly|yes", Some("/volume")),
+            ("sh|-c|redis-server --appendonly \"yes\"", Some("/volume")),
+            ("--dir|/data/keys|--appendonly|yes", Some("/volume/keys")),
+            ("redis-server|--appendonly|yes|--dir|/tmp", None),
+            ("redis-server|--appendonly|yes|--appendonly|no", None),
+            ("redis-server|/etc/redis.conf|--appendonly|yes", None),
+            ("redis-server|--appendonly|yes|--appenddirname|log", None),
+            ("redis-server", None),
+        ] {
+            let config = ContainerConfig {
+                cmd: Some(arguments.split('|').map(str::to_owned).collect()),
+                working_dir: "/data".to_owned(),
+                ..ContainerConfig::default()
+            };
+            let directory = append_only_directory(&config, &mounts);
+            assert_eq!(directory, expected.map(PathBuf::from), "{arguments}");
+        }
+    }
+
+    #[test]
+    fn only_a_snapshot_without_an_append_only_file_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        check_loads_snapshot(directory).unwrap();
+        fs::write(directory.join(SNAPSHOT), "REDIS0010").unwrap();
+        let error = check_loads_snapshot(directory).unwrap_err();
+        assert!(error.to_string().contains("CONFIG SET appendonly yes"), "{error}");
+        fs::create_dir(directory.join("appendonlydir")).unwrap();
+        check_loads_snapshot(directory).unwrap();
+    }
+}
