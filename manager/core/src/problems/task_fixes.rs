@@ -5,6 +5,7 @@ use std::path::Path;
 use shoal_proto::model::{Id, MountKind, RestartCondition, Service, ServiceSpec, Task, TaskId, TaskState, Timestamp};
 use shoal_syntax::label::{DEVICES, POST_START};
 
+use super::backup_failures::COMMAND_NOT_EXECUTABLE;
 use super::check::sentence;
 use super::data::shares_with_other_stack;
 use super::error_remedies::remedy_in;
@@ -176,8 +177,13 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
         } else {
             "If the program is in a mount, check that it is there and executable. "
         };
+        let wildcard = if task.status.exit.is_some_and(|exit| exit.code == COMMAND_NOT_EXECUTABLE) {
+            "If a wildcard matches too many files, pass their directory, or use find with xargs. "
+        } else {
+            ""
+        };
         return format!(
-            "Correct the command, or use an image that can run it. {mounted}{}",
+            "Correct the command, or use an image that can run it. {mounted}{wildcard}{}",
             for_exit(name, &[])
         );
     }
