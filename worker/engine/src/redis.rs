@@ -47,11 +47,15 @@ pub(crate) fn check_loads_snapshot(directory: &Path) -> Result<(), ContainerErro
     if !has(SNAPSHOT) || APPEND_ONLY_FILES.into_iter().any(has) {
         return Ok(());
     }
-    Err(ContainerError::Conflict(format!(
-        "Redis would ignore its data in {SNAPSHOT} and overwrite it, because --appendonly yes loads only an append-only \
-         file, and there is none: run it without that option, enter CONFIG SET appendonly yes in redis-cli, wait until \
-         INFO persistence shows aof_rewrite_in_progress:0, and then add the option"
-    )))
+    Err(ContainerError::Invalid {
+        field: "Redis option".to_owned(),
+        value: "--appendonly yes".to_owned(),
+        remedy: format!(
+            "there is no append-only file yet, so Redis would start empty and overwrite its data in {SNAPSHOT}; run it \
+             without that option, enter CONFIG SET appendonly yes in redis-cli, wait until INFO persistence shows \
+             aof_rewrite_in_progress:0, and then add the option"
+        ),
+    })
 }
 
 #[cfg(test)]
@@ -92,6 +96,7 @@ mod tests {
         fs::write(directory.join(SNAPSHOT), "REDIS0010").unwrap();
         let error = check_loads_snapshot(directory).unwrap_err();
         assert!(error.to_string().contains("CONFIG SET appendonly yes"), "{error}");
+        assert!(error.is_permanent(), "the release must fail, and not wait");
         fs::create_dir(directory.join("appendonlydir")).unwrap();
         check_loads_snapshot(directory).unwrap();
     }
