@@ -24,8 +24,13 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
     let arguments = config.entrypoint.iter().chain(&config.cmd).flatten();
     let words = arguments.flat_map(|argument| argument.split_whitespace());
     let words: Vec<&str> = words.map(|word| word.trim_matches(['"', '\''])).collect();
-    let value_of = |option: &str| words.windows(2).rfind(|pair| pair[0] == option).map(|pair| pair[1]);
-    if value_of("--appendonly") != Some("yes") {
+    let value_of = |option: &str| {
+        words
+            .windows(2)
+            .rfind(|pair| pair[0].eq_ignore_ascii_case(option))
+            .map(|pair| pair[1])
+    };
+    if !value_of("--appendonly")?.eq_ignore_ascii_case("yes") {
         return None;
     }
     let may_use_other_files = |word: &&str| {
@@ -71,6 +76,7 @@ mod tests {
         for (arguments, expected) in [
             ("redis-server|--appendonly|yes", Some("/volume")),
             ("sh|-c|redis-server --appendonly \"yes\"", Some("/volume")),
+            ("redis-server|--AppendOnly|Yes", Some("/volume")),
             ("--dir|/data/keys|--appendonly|yes", Some("/volume/keys")),
             ("redis-server|--appendonly|yes|--dir|/tmp", None),
             ("redis-server|--appendonly|yes|--appendonly|no", None),
