@@ -349,16 +349,29 @@ impl Lifecycle {
         }
     }
 
+    /// Fails if the container is a Redis that would discard its data.
+    async fn check_redis(self: &Arc<Self>, record: &ContainerRecord) -> Result<(), ContainerError> {
+        let Some(directory) = append_only_directory(&record.config, &record.mounts) else {
+            return Ok(());
+        };
+        let check = move |(): &()| check_loads_snapshot(&directory);
+        let Err(error) = self.threads.run(&(), check).await else {
+            return Ok(());
+        };
+        // A task's process already waits for its start, and would keep the volume from being restored.
+        if record.owner == Owner::Client {
+            self.fail_waiting_process(&record.id, &error).await?;
+        }
+        Err(error)
+    }
+
     /// Performs the steps of a start, and waits until its state shows that. The caller cleans up after a failure.
     async fn attempt_start(self: &Arc<Self>, id: &str) -> Result<(), ContainerError> {
         let record = self.containers.inspect(id)?.record;
         let _claim = self.postgres_servers.claim(&record).await?;
+        self.check_redis(&record).await?;
         self.save_start(id).await?;
         self.creator.prepare(id).await?;
-        if let Some(directory) = append_only_directory(&record.config, &record.mounts) {
-            let check = move |(): &()| check_loads_snapshot(&directory);
-            self.threads.run(&(), check).await?;
-        }
         self.start_log_shipper(id).await?;
         let _script_start = self.postgres_start_gap.wait(id).await;
         let permit = self.gate.permit().await;
