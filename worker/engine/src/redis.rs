@@ -22,7 +22,7 @@ const RENAMING_OPTIONS: [&str; 3] = ["--appenddirname", "--appendfilename", "--d
 pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<PathBuf> {
     // A shell gets the whole command as one argument.
     let arguments = config.entrypoint.iter().chain(&config.cmd).flatten();
-    let words = arguments.flat_map(|argument| argument.split_whitespace());
+    let words = arguments.clone().flat_map(|argument| argument.split_whitespace());
     let words: Vec<&str> = words.map(|word| word.trim_matches(['"', '\''])).collect();
     let value_of = |option: &str| {
         words
@@ -35,9 +35,12 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
     }
     let may_use_other_files = |word: &&str| {
         let is_configuration = Path::new(word).extension().is_some_and(|extension| extension == "conf");
-        is_configuration || *word == "cd" || RENAMING_OPTIONS.contains(word)
+        is_configuration || RENAMING_OPTIONS.contains(word)
     };
-    if words.iter().any(may_use_other_files) {
+    // An earlier command of a shell script may change the directory, or convert the snapshot.
+    let has_separator = |argument: &String| argument.trim().contains([';', '&', '|', '\n']);
+    let is_script = words.contains(&"-c") && arguments.clone().any(has_separator);
+    if is_script || words.iter().any(may_use_other_files) {
         return None;
     }
     let working_directory = Path::new("/").join(&config.working_dir);
@@ -82,6 +85,7 @@ mod tests {
             ("redis-server|--appendonly|yes|--appendonly|no", None),
             ("redis-server|/etc/redis.conf|--appendonly|yes", None),
             ("redis-server|--appendonly|yes|--appenddirname|log", None),
+            ("sh|-c|./convert.sh && redis-server --appendonly yes", None),
             ("redis-server", None),
         ] {
             let config = ContainerConfig {
