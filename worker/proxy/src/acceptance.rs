@@ -43,7 +43,7 @@ impl Acceptance {
         if !is_accepted && !REFUSALS.contains(&status.as_u16()) {
             return false;
         }
-        // On a path that is rarely used, the lack of successes would say nothing.
+        // A rarely used path can go without a success for a long time although it works.
         if now.duration_since(self.answered_at) > ACCEPTANCE_GAP_MAX {
             self.credit = 0;
         }

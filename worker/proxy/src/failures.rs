@@ -19,7 +19,7 @@ use crate::limits::{
 /// A client can invent other methods, and so write any word into an alert.
 const NAMED_METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
-/// A dot before anything else could make a person's name, or a domain that chats turn into a link.
+/// Other segments with a dot are not shown. They may be a person's name, or a domain that a chat turns into a link.
 const NAMED_EXTENSIONS: [&str; 6] = [".php", ".html", ".json", ".xml", ".js", ".css"];
 
 #[derive(Debug, Default)]
@@ -128,7 +128,7 @@ fn path_segments(url: &str) -> impl Iterator<Item = &str> {
     url.split('/').filter(|segment| !segment.is_empty()).skip(2)
 }
 
-/// Returns whether a segment is like those before the last in `/en/api/v1/orders`, which many pages share.
+/// Returns whether a segment is a language, `api` or a version, as in `/en/api/v1/orders`.
 fn is_prefix(segment: &str) -> bool {
     matches!(
         segment.as_bytes(),
