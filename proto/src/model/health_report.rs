@@ -135,7 +135,8 @@ pub struct FailingRoute {
     pub failures: FailureSummary,
 }
 
-/// What most of a route's latest failures at one proxy have in common. A list is empty if they are too few or too varied.
+/// The most common paths and kinds of a route's latest failures at one proxy. A list is empty if the failures are too
+/// few or too varied.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FailureSummary {
@@ -147,7 +148,7 @@ pub struct FailureSummary {
 }
 
 impl FailureSummary {
-    /// The entries of each list. More would not fit a message, and would not point to one fault.
+    /// The most entries in each list. More would not fit a message, and would not point to one fault.
     pub const ENTRIES_MAX: usize = 3;
 }
 

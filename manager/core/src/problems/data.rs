@@ -453,7 +453,7 @@ fn add_earlier_damage(tables: &Tables, finding: &mut Finding, record: &BackupRec
     }
     let advice = damage_advice(&slot, record, uses_default_backups(&slot, record));
     finding.add_likely_cause(
-        "Before that, a verification found the repository damaged.",
+        "A verification has also found the repository damaged.",
         &advice
             .map(|advice| advice + " The failed backup needs a repair too.")
             .unwrap_or_default(),

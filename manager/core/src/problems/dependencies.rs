@@ -1,8 +1,8 @@
 //! Finds the services that a failing service may need, whose outage or maintenance can explain its own.
 //!
 //! A dependency is *declared* by `shoal.depends-on` or `forward-auth`. Few files declare all of them, so a routed
-//! service is also assumed to need its *neighbours*: the rest of its stack, and the services without routes on its
-//! networks. A service without routes needs only those of them that look like its servers.
+//! service is also assumed to need its *neighbours*: the services of its stack that it can reach, and those without
+//! routes on its networks. A service without routes needs only those of them that look like its servers.
 
 use std::collections::BTreeSet;
 

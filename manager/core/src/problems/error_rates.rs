@@ -14,7 +14,7 @@ use crate::predicates::is_live;
 
 const GATEWAY_TIMEOUT: u16 = 504;
 
-/// What one node reports about a route. The worse of two is the greater.
+/// One node's report of a route's errors. A worse report compares as greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ErrorRate {
     pub(super) is_down: bool,

@@ -271,7 +271,7 @@ impl Evidence {
     }
 }
 
-/// Returns the probe's fault, or else what the visitors' failures amount to.
+/// Returns the probe's fault. Without one, it returns the fault that matches the visitors' failed requests.
 fn symptom(check: &Check<'_>, url: &str, fault: Option<ProbeFault>) -> Option<ProbeFault> {
     fault.or_else(|| equivalent_fault(check, url))
 }
