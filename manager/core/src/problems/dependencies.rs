@@ -184,6 +184,23 @@ pub(super) fn servers_in_stack<'a>(tables: &'a Tables, site: &'a Service) -> Vec
         .collect()
 }
 
+/// Adds the services without routes that the site can reach to [`servers_in_stack`]. A web server names its backend only
+/// in a file. Some may be workers, which the site does not need.
+pub(super) fn servers_and_backends<'a>(tables: &'a Tables, site: &'a Service) -> Vec<&'a Service> {
+    let mut found = servers_in_stack(tables, site);
+    let stack = site.spec.stack().into_iter();
+    for other in stack.flat_map(|stack| tables.stack_services(stack)) {
+        let is_listed = other.id == site.id || found.iter().any(|known| known.id == other.id);
+        let is_backend = !other.spec.mode.is_job() && tables.route_spec(other.id).is_none();
+        let is_client = declares(other, site) || names_host(&other.spec, &site.spec);
+        if !is_listed && is_backend && !is_client && share_network(tables, &site.spec, &other.spec) {
+            found.push(other);
+        }
+    }
+    found.truncate(DEPENDENCIES_NAMED_MAX);
+    found
+}
+
 /// Returns the cause and the fix if the user has left the service without tasks.
 pub(super) fn without_tasks(service: &Service) -> Option<(String, String)> {
     let name = &service.spec.name;

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use shoal_proto::model::{LoggedError, PeerWait, Service, ServiceId, Task, TaskActivity, TaskLoad, TaskState};
 
 use super::check::Observations;
-use super::dependencies::servers_in_stack;
+use super::dependencies::servers_and_backends;
 use crate::limits::{OBSERVED_SERVICES_MAX, WAIT_CHAIN_MAX};
 use crate::names::task_name;
 use crate::predicates::is_live;
@@ -103,7 +103,7 @@ pub(super) fn services_to_observe(
                 let lacks_connection =
                     |link: &Link<'_>| link.activity.logged_error == Some(LoggedError::ConnectionLimit);
                 if depth == 0 || links.iter().any(lacks_connection) {
-                    next.extend(servers_in_stack(tables, service));
+                    next.extend(servers_and_backends(tables, service));
                 }
             }
         }

@@ -138,6 +138,21 @@ fn a_worker_and_its_site_give_one_message_only_for_the_same_error_of_the_same_da
 }
 
 #[test]
+fn a_backend_that_no_setting_names_explains_a_site_without_errors_of_its_own() {
+    let add_backend = |swarm: &mut Swarm| {
+        swarm.create(attached("api", on_manager(in_stack("shop", "api", service("api", 1)))));
+        swarm.wait(1000);
+    };
+    let of_backend = ("shop_api", LoggedError::Exception);
+    let problem = fail_after(add_backend, &[of_backend], None);
+    assert!(problem.cause.contains("The log of task shop_api.1"), "{problem:#?}");
+    assert!(problem.fix.contains("shop_api` has the details"), "{problem:#?}");
+
+    let problem = fail_after(add_backend, &[of_backend, ("shop_web", LoggedError::Exception)], None);
+    assert!(problem.cause.contains("The log of task shop_web.1"), "{problem:#?}");
+}
+
+#[test]
 fn the_scaling_of_a_site_explains_only_the_errors_that_its_requests_cause() {
     let scale_up = |swarm: &mut Swarm| {
         let mut spec = swarm

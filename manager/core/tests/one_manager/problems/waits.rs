@@ -257,7 +257,7 @@ fn a_service_of_another_stack_is_neither_named_nor_observed() {
     let problem = fail_with(&mut swarm, ProbeFault::Timeout, &activity);
     assert!(problem.cause.contains("a service of another stack"), "{problem:?}");
     assert!(!format!("{problem:?}").contains("bank"), "{problem:?}");
-    assert_eq!(observed(&swarm), ["shop_web"]);
+    assert_eq!(observed(&swarm), ["shop_api", "shop_db", "shop_web"]);
 }
 
 #[test]
