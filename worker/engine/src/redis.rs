@@ -18,6 +18,19 @@ const APPEND_ONLY_FILES: [&str; 2] = ["appendonly.aof", "appendonlydir"];
 /// The options that give those files other names.
 const RENAMING_OPTIONS: [&str; 3] = ["--appenddirname", "--appendfilename", "--dbfilename"];
 
+/// What may precede the options: the servers, the entry point of their official images, and a shell or an init.
+const KNOWN_LAUNCHERS: [&str; 9] = [
+    "redis-server",
+    "valkey-server",
+    "docker-entrypoint.sh",
+    "tini",
+    "--",
+    "sh",
+    "bash",
+    "-c",
+    "exec",
+];
+
 /// Returns the host's path of the data directory, if the command certainly turns the append-only file on there.
 pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<PathBuf> {
     // A shell gets the whole command as one argument.
@@ -40,13 +53,23 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
     // An earlier command of a shell script may change the directory, or convert the snapshot.
     let has_separator = |argument: &String| argument.trim().contains([';', '&', '|', '\n']);
     let is_script = words.contains(&"-c") && arguments.clone().any(has_separator);
-    if is_script || words.iter().any(may_use_other_files) {
+    if is_script || has_own_launcher(&words) || words.iter().any(may_use_other_files) {
         return None;
     }
     let working_directory = Path::new("/").join(&config.working_dir);
     let directory = working_directory.join(value_of("--dir").unwrap_or_default());
     let (mount, path) = on_host(&directory, mounts)?;
     mount.writable.then_some(path)
+}
+
+/// Returns whether an unknown program gets the options. It may convert the snapshot before it starts Redis.
+fn has_own_launcher(words: &[&str]) -> bool {
+    let is_option = |word: &str| word.starts_with("--") && word != "--";
+    let mut programs = words.iter().take_while(|word| !is_option(word));
+    programs.any(|program| {
+        let name = program.rsplit('/').next().unwrap_or(program);
+        !KNOWN_LAUNCHERS.contains(&name)
+    })
 }
 
 /// Fails if the result of [`append_only_directory`] has a snapshot, but no append-only file. Blocks.
@@ -86,6 +109,8 @@ mod tests {
             ("redis-server|/etc/redis.conf|--appendonly|yes", None),
             ("redis-server|--appendonly|yes|--appenddirname|log", None),
             ("sh|-c|./convert.sh && redis-server --appendonly yes", None),
+            ("/convert-and-start.sh|redis-server|--appendonly|yes", None),
+            ("/usr/local/bin/docker-entrypoint.sh|--appendonly|yes", Some("/volume")),
             ("redis-server", None),
         ] {
             let config = ContainerConfig {
