@@ -291,7 +291,10 @@ fn of_second_replica(tables: &Tables, before: &ServiceSpec, service: &Service, n
     let cause = "It was scaled up from one replica. Replicas on one node share the volume, which corrupts a database, and \
                  those on different nodes each have their own data.";
     let keep = in_compose_file(&service.spec, "deploy.replicas", "1");
-    let fix = format!("Unless the program allows this, run `shoal service scale {name}=1` now{keep}.");
+    let fix = format!(
+        "Unless the program allows this, run `shoal service scale {name}=1` now{keep}. That deletes no volume. What the \
+         replicas on other nodes have written stays in the volumes there, so export it if you need it."
+    );
     Some(release_warning(service, now, &title, cause, &fix))
 }
 
