@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    ConnectFault, FailingRoute, FailureKind, FailureSummary, Node, NodeId, NodeState, ProbeFault, Rule, Service, Task,
-    TaskState,
+    ConnectFault, FailingRoute, FailureKind, FailureSummary, HealthReport, Node, NodeId, NodeState, ProbeFault, Rule,
+    Service, Task, TaskState,
 };
 
 use super::check::Check;
@@ -24,21 +24,29 @@ pub(super) struct ErrorRate {
     node: NodeId,
 }
 
-pub(super) fn highest_error_rate(check: &mut Check<'_>, url: &str) -> Option<ErrorRate> {
+/// Returns the reports of the ready nodes. A missing one leaves a route's errors unknown.
+pub(super) fn proxy_reports<'a>(check: &mut Check<'a>) -> Vec<(NodeId, &'a HealthReport)> {
     let tables = check.tables;
-    let mut highest = None;
+    let mut reports = Vec::new();
     for node in tables.nodes().filter(|node| node.status.state == NodeState::Ready) {
         check.work += 1;
-        let Some(report) = check.report(node.id, &[Rule::RouteErrors]) else {
-            continue;
-        };
+        if let Some(report) = check.report(node.id, &[Rule::RouteErrors]) {
+            reports.push((node.id, report));
+        }
+    }
+    reports
+}
+
+pub(super) fn highest_error_rate(check: &mut Check<'_>, url: &str) -> Option<ErrorRate> {
+    let mut highest = None;
+    for (node, report) in proxy_reports(check) {
         for route in report.failing_routes.iter().filter(|route| route.url == url) {
             highest = highest.max(Some(ErrorRate {
                 is_down: route.is_down,
                 is_ongoing: route.is_ongoing,
                 percent: route.error_percent,
                 connect_fault: route.connect_fault,
-                node: node.id,
+                node,
             }));
         }
     }

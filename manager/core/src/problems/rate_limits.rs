@@ -1,12 +1,13 @@
 //! Reports a route on which most requests get status 429. Either its limit is too low for its visitors, or a client
 //! floods it. The counters cannot tell which, so this is only a warning.
 
-use shoal_proto::model::{HealthReport, NodeId, NodeState, RateLimit, Rule, Service};
+use shoal_proto::model::{HealthReport, NodeId, RateLimit, Rule, Service};
 use shoal_syntax::human::counted;
 use shoal_syntax::label::ROUTE_RATE_LIMIT;
 
 use super::check::Check;
 use super::dependencies::route_suspects;
+use super::error_rates::proxy_reports;
 use super::rollbacks::release_before_errors;
 use super::route_labels::set_option;
 use super::route_start::failing_since;
@@ -54,15 +55,10 @@ pub(super) fn highest_share(
     url: &str,
     list: fn(&HealthReport) -> &[(String, u8)],
 ) -> Option<(u8, NodeId)> {
-    let tables = check.tables;
     let mut highest = None;
-    for node in tables.nodes().filter(|node| node.status.state == NodeState::Ready) {
-        check.work += 1;
-        let Some(report) = check.report(node.id, &[Rule::RouteErrors]) else {
-            continue;
-        };
+    for (node, report) in proxy_reports(check) {
         if let Some((_, percent)) = list(report).iter().find(|(known, _)| known == url) {
-            highest = highest.max(Some((*percent, node.id)));
+            highest = highest.max(Some((*percent, node)));
         }
     }
     highest
