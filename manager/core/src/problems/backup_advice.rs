@@ -155,9 +155,9 @@ pub(super) fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: b
 
 fn for_failed_command(record: &BackupRecord) -> String {
     format!(
-        "`shoal backup status {}` shows the command's output. If the service's port, users, privileges or paths have \
+        "`shoal backup status {}` shows the command's output. If the service's port, users, variables or paths have \
          changed, adapt the command in that label, and deploy it. If it waits for a lock, end the session that holds \
-         that. Otherwise repair what the output reports; a key or a credential may have expired.",
+         that. Otherwise repair what the output reports, such as a setting, a privilege or an expired key.",
         record.subject()
     )
 }

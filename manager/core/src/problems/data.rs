@@ -7,8 +7,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use shoal_proto::model::{
-    Activity, BackupRecord, DrillPlan, ProblemSubject, Rule, Severity, SubjectKind, Task, TaskState, VolumeFault,
-    VolumeRecord,
+    Activity, BackupRecord, DrillPlan, ProblemSubject, Rule, Severity, SubjectKind, Task, TaskState, Timestamp,
+    VolumeFault, VolumeRecord,
 };
 
 use super::backup_advice::{
@@ -21,6 +21,7 @@ use super::backup_failures::{
 use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, sentence, subject};
 use super::error_remedies::{remedy_in, with_remedy};
 use super::nodes::loss;
+use super::rollbacks::release_between;
 use super::{disks, intact_copies};
 use crate::allowances::ownership::VolumeOwner;
 use crate::backups::{self, BackupFault};
@@ -243,9 +244,11 @@ pub(super) fn check_copies(check: &mut Check<'_>, service: &str) {
     {
         let record = problem.record;
         let activity = problem.activity;
+        let now = check.now;
         add_copy_problem(check, service, problem);
         if let Some(finding) = check.findings.last_mut() {
             if activity == Activity::Backup {
+                add_release(tables, finding, record, now);
                 add_earlier_damage(tables, finding, record);
             }
             intact_copies::announce_failure_after_shrink(tables, finding, record);
@@ -436,6 +439,28 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
 
 fn uses_default_backups(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> bool {
     slot.has_default_backups() || (record.service.is_empty() && default_backups::is_enabled(slot.tables))
+}
+
+/// Names the release since which the service's own command fails. The service may work well with that release, so its
+/// rollback comes last.
+fn add_release(tables: &Tables, finding: &mut Finding, record: &BackupRecord, now: Timestamp) {
+    if !matches!(
+        BackupFailure::of(record, Activity::Backup),
+        Some(BackupFailure::Command(_))
+    ) {
+        return;
+    }
+    let earlier = tables.newest_problem_record(&finding.problem.key());
+    let failed_at = earlier
+        .filter(|earlier| earlier.end.is_none())
+        .map_or(now, |earlier| earlier.problem.since);
+    if let Some(service) = tables.service_named(&record.service)
+        && let Some(backup) = &record.backup
+        && let Some(release) = release_between(tables, service, backup.at, failed_at)
+    {
+        let fix = format!("Or give up that release, and then repeat the backup. {}", release.fix);
+        finding.add_texts(&release.cause, &fix);
+    }
 }
 
 /// Names the damage of a repository whose backup has since failed on the node. The repair of that failure alone would

@@ -129,6 +129,18 @@ pub(super) fn release_before_errors(tables: &Tables, service: &Service, since: T
     Some(culprit.describe(tables, service))
 }
 
+/// Names the release that changed the service's tasks between the last success of some work and its first failure.
+pub(super) fn release_between(
+    tables: &Tables,
+    service: &Service,
+    succeeded_at: Timestamp,
+    failed_at: Timestamp,
+) -> Option<Suspicion> {
+    let culprit = find_culprit(tables, service, failed_at, has_other_tasks)?;
+    let is_between = succeeded_at < culprit.at && culprit.last_at <= failed_at;
+    is_between.then(|| culprit.describe(tables, service))
+}
+
 /// Returns when a user last rolled the service or its stack back.
 pub(super) fn last_rollback_at(tables: &Tables, service: &Service) -> Option<Timestamp> {
     let mut times = Vec::new();

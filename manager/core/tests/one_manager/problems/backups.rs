@@ -712,6 +712,39 @@ fn each_failed_command_has_its_own_message_without_its_output() {
 }
 
 #[test]
+fn a_failed_command_names_a_release_only_if_no_backup_has_succeeded_since() {
+    for has_succeeded_since in [false, true] {
+        let mut swarm = with_default_backups();
+        for _check_then_backups in 0..3 {
+            end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+        }
+        let mut spec = swarm.host.plane.tables().service_named("shop_db").unwrap().spec.clone();
+        spec.task.container.env.push("PASSWORD_FILE=/password".to_owned());
+        swarm.release(spec, false);
+        swarm.wait(2000);
+        let back_up = |swarm: &mut Swarm, result| {
+            request(swarm, BackupAction::Backup);
+            swarm.wait(5);
+            end_jobs(swarm, result);
+        };
+        if has_succeeded_since {
+            back_up(&mut swarm, Ok(DataJobSuccess::default()));
+        }
+        let error = "the command before the snapshot exited with code 1: \"\"";
+        back_up(&mut swarm, Err(error.to_owned()));
+        swarm.wait(400);
+        let problem = &swarm.announced()[0].problem;
+        assert!(problem.cause.contains("exited with code 1"), "{problem:#?}");
+        assert_eq!(
+            problem.cause.contains("PASSWORD_FILE"),
+            !has_succeeded_since,
+            "{problem:#?}"
+        );
+        assert_eq!(problem.fix.contains("rollback"), !has_succeeded_since, "{problem:#?}");
+    }
+}
+
+#[test]
 fn an_error_of_the_storage_is_quoted_although_the_service_has_a_command() {
     let swarm = fail_two_stacks("restic: connection refused");
     assert_eq!(swarm.announced().len(), 1);
