@@ -142,14 +142,18 @@ fn last_error(records: &[LogRecord]) -> Option<LoggedError> {
         lines.drain(..index);
         lines.retain(|record| record.stream == records[index].stream);
     }
-    lines
+    let errors: Vec<LoggedError> = lines
         .into_iter()
         .rev()
         .filter(|record| !is_in_stack_trace(&record.line))
         .take(LOGGED_ERROR_LAST_LINES)
         .filter_map(|record| recognize(&String::from_utf8_lossy(&record.line)))
-        // The advice for any exit says as much.
-        .find(|error| !error.is_vague())
+        .collect();
+    // The other vague errors say no more than the advice for any exit.
+    let precise = errors.iter().find(|error| !error.is_vague());
+    precise
+        .or_else(|| errors.iter().find(|error| **error == LoggedError::QueryError))
+        .copied()
 }
 
 /// Node.js indents the cause of an error like the frames around it.
@@ -190,6 +194,8 @@ mod tests {
         let retried =
             "connection refused\nconnected\nTraceback (most recent call last):\nKeyError: 'id'\n> connection refused";
         assert_eq!(last_error(&lines(retried)), None);
+        let query = "Traceback (most recent call last):\npsycopg2.errors.CardinalityViolation: more than one row";
+        assert_eq!(last_error(&lines(query)), Some(LoggedError::QueryError));
         let wrapped = "TypeError: fetch failed\n    at main\n  [cause]: Error: getaddrinfo ENOTFOUND api\n}";
         assert_eq!(last_error(&lines(wrapped)), Some(LoggedError::NameLookup));
     }
