@@ -23,6 +23,10 @@ use crate::reconcile::scheduler::evaluate_filters;
 use crate::store::mounts::{data_paths, writes_local_data};
 use crate::store::{Slot, Tables};
 
+/// Nodes report the times of such commands only while a site fails. A day covers the interval of most jobs.
+const SEE_USER_COMMANDS: &str =
+    "If someone has changed the database by hand, `shoal audit --action exec --since 24h` may show the command.";
+
 /// Part of the advice for a device with a new name. The event for a lost volume recognizes it.
 pub(super) const RENAME_VOLUME: &str = "rename the volume too";
 
@@ -196,7 +200,11 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
         );
     }
     if let Some(error) = last_logged_error(task) {
-        return format!("{logs} {}", sentence(&logged_errors::remedy(spec, task.slot, error)));
+        let advice = format!("{logs} {}", sentence(&logged_errors::remedy(spec, task.slot, error)));
+        if error.is_of_database() {
+            return format!("{advice} {SEE_USER_COMMANDS}");
+        }
+        return advice;
     }
     if is_killed_from_outside(task) {
         return format!(

@@ -477,6 +477,20 @@ fn a_wrong_setting_in_a_volume_is_not_blamed_on_another_service_s_release() {
 }
 
 #[test]
+fn an_exit_after_an_error_of_the_database_points_to_the_commands_of_users() {
+    for (behaviour, is_of_database) in [("logs-and-cannot-write", true), ("logs-and-is-denied", false)] {
+        let mut swarm = Swarm::new();
+        swarm.create(on_manager(in_stack("shop", "worker", service("worker", 1))));
+        swarm.wait(1000);
+        swarm.crashing_image = Some("worker");
+        swarm.crashes_like = behaviour;
+        swarm.wait(200);
+        let fix = &swarm.announced()[0].problem.fix;
+        assert_eq!(fix.contains("`shoal audit --action exec"), is_of_database, "{fix}");
+    }
+}
+
+#[test]
 fn an_immutable_mount_is_blamed_only_if_the_task_complains() {
     let fault = MountFault {
         target: "/data".to_owned(),
