@@ -34,21 +34,23 @@ use super::server_changes::{
     ambiguous_server, competing_client, failed_job, readdressed_server, recreated_server, restarted_server,
 };
 use super::sign_in::{sign_in_release, sign_in_suspicion};
-use super::site_logs::logged_cause;
+use super::site_logs::{logged_cause, own_error};
 use super::site_mounts::{is_effect_of, mount_cause, outdated_file};
 use super::slots::Slots;
 use super::task_fixes::{for_slow_stop, restart_command};
-use super::user_commands::command_before;
+use super::user_commands::{command_before, command_between};
 use super::wait_advice::{Activity, activity};
 use super::workloads::has_raised_limit;
 use crate::alerts::causes;
 use crate::explain::remedies;
 use crate::limits::{
-    ERROR_RATE_LINGERS, EXIT_RECENT, INCIDENT_WINDOW, ROUTE_DOWN_DELAY, ROUTE_RELEASE_SUSPECTED, SLOW_START,
+    ERROR_RATE_LINGERS, EXIT_RECENT, INCIDENT_WINDOW, RELEASE_SEEMS_GOOD, ROUTE_DOWN_DELAY, ROUTE_RELEASE_SUSPECTED,
+    SLOW_START,
 };
 use crate::predicates::is_live;
 use crate::store::Tables;
 
+const AFTER_CORRECTION: &str = "A newer release may have ended the failure: this report can include earlier requests.";
 const NOTHING_NEEDED: &str = "If the site works, nothing more is needed.";
 
 /// Returns what to add to the cause, and the fix, for a route whose service should have tasks.
@@ -92,22 +94,21 @@ pub(super) fn likely_cause(
     let lacks_server = !leads.is_empty();
     let awaits_correction = !is_renewed && was_just_corrected(check, service, url, dependencies, fault);
     if awaits_correction {
-        leads.push((
-            "A newer release may have ended the failure: this report can include earlier requests.".to_owned(),
-            NOTHING_NEEDED.to_owned(),
-        ));
+        leads.push((AFTER_CORRECTION.to_owned(), NOTHING_NEEDED.to_owned()));
     }
     let may_blame_change = !awaits_correction && !rules_out_changes(check, url);
     let mut release = None;
     if may_blame_change {
-        release = incomplete_revert(tables, service, since).or_else(|| release_before_errors(tables, service, since));
-    }
-    if release.is_none() && may_blame_change {
-        release = rollback_before_errors(tables, service, first_reported(check, fault));
+        release = incomplete_revert(tables, service, since)
+            .or_else(|| release_before_errors(tables, service, since))
+            .or_else(|| rollback_before_errors(tables, service, first_reported(check, fault)));
     }
     let has_rollback = release
         .as_ref()
         .is_some_and(|release| release.has_command && release.explains(onset));
+    if has_rollback {
+        leads.extend(command_after_release(check, service, release.as_ref(), onset));
+    }
     let mut release = release.and_then(|release| release_lead(release, onset));
     // A rollback precedes every update of the service, even a restart, which would overwrite the spec that it restores.
     if has_rollback {
@@ -160,6 +161,25 @@ pub(super) fn likely_cause(
     leads.extend(outdated_file(check, service, &servers_in_stack(tables, service)));
     leads.extend(release);
     join(leads)
+}
+
+/// Returns the cause and the fix for a user's command that is a better suspect than the release, because the site
+/// showed no failure between the two.
+fn command_after_release(
+    check: &Check<'_>,
+    site: &Service,
+    release: Option<&Suspicion>,
+    onset: Timestamp,
+) -> Option<(String, String)> {
+    let rolled_out_at = release?.rolled_out_at?;
+    if onset.since(rolled_out_at) < RELEASE_SEEMS_GOOD || !own_error(check, site).is_none_or(may_follow_command) {
+        return None;
+    }
+    let (cause, fix) = command_between(check, site, rolled_out_at, onset)?;
+    Some((
+        format!("{cause} The last release is a lesser suspect, because no errors were reported at first."),
+        format!("{fix} Only otherwise suspect the release."),
+    ))
 }
 
 fn removed_server(tables: &Tables, site: &Service) -> Option<(String, String)> {

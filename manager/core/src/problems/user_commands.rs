@@ -15,11 +15,21 @@ const AUDIT_LEAD_NANOS: i64 = 5_000_000_000;
 /// Returns the cause and the fix for such commands before the errors were first reported at `onset`. It names them
 /// all, because the later ones may be those with which someone has looked into the failure.
 pub(super) fn command_before(check: &Check<'_>, site: &Service, onset: Timestamp) -> Option<(String, String)> {
+    command_between(check, site, Timestamp::default(), onset)
+}
+
+/// Like [`command_before`], but ignores the commands that began before `earliest`.
+pub(super) fn command_between(
+    check: &Check<'_>,
+    site: &Service,
+    earliest: Timestamp,
+    onset: Timestamp,
+) -> Option<(String, String)> {
+    let is_suspect = |command: &&UserCommand| command.started_at >= earliest && ran_shortly_before(**command, onset);
     let mut suspects = Vec::new();
     for service in std::iter::once(site).chain(servers_in_stack(check.tables, site)) {
         for link in reported_tasks(check.tables, check.observed, service) {
-            let mut commands = link.activity.user_commands.iter();
-            if let Some(first) = commands.find(|command| ran_shortly_before(**command, onset)) {
+            if let Some(first) = link.activity.user_commands.iter().find(is_suspect) {
                 suspects.push((first.started_at, link.task));
             }
         }

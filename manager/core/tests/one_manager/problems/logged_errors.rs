@@ -597,3 +597,39 @@ fn a_user_s_command_is_a_suspect_only_if_it_ran_just_before_a_fitting_error() {
         assert_eq!(problem.fix.starts_with("`shoal audit "), is_named, "{problem:?}");
     }
 }
+
+/// Reports a failing probe until the site's problem is announced. A user has just run a command in the site's task.
+fn fail_after_command(swarm: &mut Swarm, status: u16) -> Problem {
+    let started_at = swarm.host.now;
+    let command = UserCommand {
+        started_at,
+        ended_at: Some(started_at),
+    };
+    swarm.wait(5);
+    for _ in 0..40 {
+        let mut report = failure_report(swarm, &[("shop_web", LoggedError::Unknown)], None);
+        report.route_probes[0].fault = ProbeFault::Status(status);
+        for activity in &mut report.task_activity {
+            activity.user_commands.push(command);
+        }
+        send(swarm, report);
+        swarm.wait(5);
+    }
+    swarm.announced()[0].problem.clone()
+}
+
+#[test]
+fn a_command_precedes_a_release_that_seemed_to_work() {
+    for (seconds_after_release, first_command) in [(20, "shoal stack rollback"), (150, "shoal audit")] {
+        let mut swarm = Swarm::new();
+        let mut site = probed(on_manager(in_stack("shop", "web", service("web", 1))));
+        swarm.release(site.clone(), false);
+        swarm.wait(1000);
+        site.task.container.env.push("EVENTS=on".to_owned());
+        swarm.release(site, false);
+        swarm.wait(seconds_after_release);
+        let fix = fail_after_command(&mut swarm, 500).fix;
+        assert!(fix.split('`').nth(1).unwrap().starts_with(first_command), "{fix}");
+        assert!(fix.contains("shoal stack rollback"), "{fix}");
+    }
+}
