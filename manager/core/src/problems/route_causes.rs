@@ -377,18 +377,24 @@ fn lesser_suspect(
 /// Returns the cause and the fix for a probe that gets status 403 or 404.
 fn missing_files(check: &Check<'_>, service: &Service, status: u16, onset: Timestamp) -> Option<(String, String)> {
     let in_volume = files_in_volume(check.tables, service);
-    let in_mounts = || {
-        let on_host = mounted_files(check.tables, service, status)?;
-        Some(join(in_volume.iter().cloned().chain([on_host]).collect()))
+    let guess = match mounted_files(check.tables, service, status) {
+        Some(on_host) => Some(join(in_volume.into_iter().chain([on_host]).collect())),
+        None => replaced_container(check.tables, service, onset).or(in_volume),
+    };
+    let after_command = || {
+        let (cause, mut fix) = command_before(check, service, onset)?;
+        if let Some((suspicion, remedy)) = &guess {
+            fix = format!("{fix} If none has, look further. {suspicion} {remedy}");
+        }
+        Some((cause, fix))
     };
     // An exception gives status 500.
     let logged = logged_cause(check, service, &[], Some(onset)).filter(|logged| !logged.error.is_vague());
     mount_cause(check, service, &[])
         .map(|found| (found.cause, found.fix))
         .or(logged.map(|logged| (logged.cause, logged.fix)))
-        .or_else(in_mounts)
-        .or_else(|| replaced_container(check.tables, service, onset))
-        .or(in_volume)
+        .or_else(after_command)
+        .or(guess)
 }
 
 /// Adds the general advice for the kind of failure, and names a sign-in service that may be at fault.

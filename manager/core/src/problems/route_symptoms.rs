@@ -63,6 +63,12 @@ pub(super) fn label_advice(tables: &Tables, service: &Service, url: &str, fault:
              HTTPS on that port, set the label {ROUTE_TASK_TLS} to a name in its certificate.",
             logs_command(name)
         )),
+        ProbeFault::Status(FORBIDDEN) if probe.target == "/" => Some(format!(
+            "{} may show why the program refuses it. If a rule for addresses does, such as deny in nginx, remove that \
+             rule or make it use X-Forwarded-For, because all requests come from Shoal's proxies. {restart} If the site \
+             has no page at /, set the label {ROUTE_PROBE} to a path that it serves.",
+            logs_command(name)
+        )),
         ProbeFault::Status(400..=499) if probe.target == "/" => Some(format!(
             "{} may show why the program refuses it, as for a host name that it does not allow. {restart} If the site \
              has no page at /, set the label {ROUTE_PROBE} to a path that it serves.",
@@ -130,7 +136,7 @@ pub(super) fn mounted_files(tables: &Tables, service: &Service, status: u16) -> 
         "On {place}, check that they and the targets of links are there, and put them back if not. Then restart the site."
     );
     if status == FORBIDDEN {
-        cause += " Or its user lacks the permission to read them.";
+        cause += " Or its user lacks the permission to read them, or a rule of the program refuses the request.";
         fix += " Also check the owners and modes of the files and of their directories.";
     }
     Some((cause, fix))

@@ -633,3 +633,19 @@ fn a_command_precedes_a_release_that_seemed_to_work() {
         assert!(fix.contains("shoal stack rollback"), "{fix}");
     }
 }
+
+#[test]
+fn a_refused_probe_names_a_command_before_it_guesses_at_files() {
+    let mut swarm = Swarm::new();
+    swarm.create(probed(with_volume(on_manager(in_stack(
+        "shop",
+        "web",
+        service("web", 1),
+    )))));
+    swarm.wait(1000);
+    let problem = fail_after_command(&mut swarm, 403);
+    assert!(problem.cause.contains("ran commands in shop_web.1"), "{problem:#?}");
+    assert!(!problem.cause.contains("missing"), "{problem:#?}");
+    assert!(problem.fix.starts_with("`shoal audit "), "{problem:#?}");
+    assert!(problem.fix.contains("missing from its volume"), "{problem:#?}");
+}
