@@ -13,8 +13,8 @@ use crate::limits::{
     ACCEPTANCE_CREDIT_MAX, ACCEPTANCE_CREDIT_MIN, ACCEPTANCE_GAP_MAX, REFUSAL_COST, REFUSALS_MIN, REFUSED_CLIENTS_MIN,
 };
 
-/// The statuses with which programs refuse a session, a token or a body. Laravel has 419 for a CSRF token.
-const REFUSALS: [u16; 7] = [400, 401, 403, 413, 415, 419, 422];
+/// The statuses with which programs refuse a session, a token, a path or a body. Laravel has 419 for a CSRF token.
+const REFUSALS: [u16; 9] = [400, 401, 403, 404, 405, 413, 415, 419, 422];
 
 /// How one path has answered.
 #[derive(Debug)]

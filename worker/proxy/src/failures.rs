@@ -123,6 +123,11 @@ pub(crate) fn request_name(method: &Method, url: &str, route_url: &str) -> Optio
     Some(format!("{method} /{}", named.join("/")))
 }
 
+/// Returns whether the request writes to a path without an ID, such as `POST /api/orders`.
+pub(crate) fn writes_to_fixed_path(method: &Method, url: &str, route_url: &str) -> bool {
+    !method.is_safe() && request_name(method, url, route_url).is_some_and(|name| !name.ends_with('*'))
+}
+
 fn path_segments(url: &str) -> impl Iterator<Item = &str> {
     // The scheme and the host come first.
     url.split('/').filter(|segment| !segment.is_empty()).skip(2)
@@ -161,6 +166,23 @@ mod tests {
                 task: None,
                 client: None,
             });
+        }
+    }
+
+    #[test]
+    fn a_fixed_path_has_no_id() {
+        for (method, path, expected) in [
+            (Method::POST, "/api/v1/orders", true),
+            (Method::GET, "/api/v1/orders", false),
+            (Method::POST, "/rooms/17/messages", false),
+            (Method::PUT, "/17", false),
+        ] {
+            let url = format!("https://shop.test{path}");
+            assert_eq!(
+                writes_to_fixed_path(&method, &url, "https://shop.test"),
+                expected,
+                "{path}"
+            );
         }
     }
 

@@ -12,7 +12,7 @@ use hyper::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{ConnectFault, FailureKind, FailureSummary};
 
-use crate::failures::{Failure, Failures, request_name};
+use crate::failures::{Failure, Failures, request_name, writes_to_fixed_path};
 use crate::known_paths::{KnownPaths, PathId};
 use crate::limits::{
     ABANDONED_AFTER, ABANDONED_IN_SILENCE_AFTER, FORM_BYTES_MAX, LATENCY_BOUNDS_MS, LONG_POLL_TIMEOUT, RECENT_REQUESTS,
@@ -259,6 +259,10 @@ impl Record {
         let now = self.start + time;
         let mut paths = lock(&route.known_paths);
         paths.add_answer(id, time, now);
+        // A path with an ID may name something that was deleted. Lost pages have their own rule.
+        if status == StatusCode::NOT_FOUND && !writes_to_fixed_path(&self.method, &self.url, &route.name) {
+            return;
+        }
         let refuses_everyone = paths.add_status(id, status, self.client, now);
         drop(paths);
         if refuses_everyone {

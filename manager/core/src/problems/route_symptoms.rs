@@ -29,6 +29,8 @@ const PROBE_SLOW_SECONDS_MAX: u64 = 300;
 
 const UNAUTHORIZED: u16 = 401;
 const FORBIDDEN: u16 = 403;
+const NOT_FOUND: u16 = 404;
+const METHOD_NOT_ALLOWED: u16 = 405;
 const TOO_LARGE: u16 = 413;
 /// Laravel's status for a wrong CSRF token.
 const EXPIRED_PAGE: u16 = 419;
@@ -258,6 +260,9 @@ pub(super) fn for_symptom(
 fn for_refusals(service: &Service, status: u16) -> (String, String) {
     let cause = "The program accepted such requests before, and now refuses them for every visitor.";
     let advice = match status {
+        NOT_FOUND | METHOD_NOT_ALLOWED => {
+            "If the path was renamed or removed, serve it again, or redirect it with status 308.".to_owned()
+        }
         TOO_LARGE => "Raise its limit for a request's body, such as client_max_body_size in nginx.".to_owned(),
         UNAUTHORIZED | FORBIDDEN | EXPIRED_PAGE => format!(
             "Check its key for sessions and tokens, its trusted origins for CSRF, its session store and its node's \

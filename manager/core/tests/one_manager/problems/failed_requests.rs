@@ -120,6 +120,7 @@ fn errors_that_follow_a_kill_name_it() {
 fn refused_forms_get_the_advice_for_their_status() {
     for (status, advice) in [
         (403, "trusted origins"),
+        (404, "renamed or removed"),
         (413, "client_max_body_size"),
         (422, "validation"),
     ] {
