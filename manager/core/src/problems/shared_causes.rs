@@ -125,7 +125,7 @@ fn used_in_stack<'a>(tables: &'a Tables, client: &'a Service) -> (Vec<&'a Servic
         .partition(|other| tables.route_spec(other.id).is_some())
 }
 
-/// Names the drain that has left this task without a node.
+/// Names the drain that has left this task without a node. A pause counts too if the fix already undoes it.
 pub(super) fn relate_to_drain(tables: &Tables, finding: &mut Finding, task: &Task) {
     let slot = tables.slot_tasks((task.service, Slot::of(task)));
     let Some(last) = slot.iter().rfind(|other| other.node.is_some()) else {
@@ -134,15 +134,21 @@ pub(super) fn relate_to_drain(tables: &Tables, finding: &mut Finding, task: &Tas
     let Some(node) = last.node.and_then(|id| tables.node(id)) else {
         return;
     };
-    if node.spec.availability != Availability::Drain || last.spec != task.spec || has_failed(last) {
-        return;
-    }
     let mut name = display_name(node);
     if !is_safe_to_paste(&name) || name.contains(' ') {
         name = node.id.to_string();
     }
     let command = format!("shoal node update --availability active {name}");
-    if !finding.problem.fix.contains(&command) {
+    let has_command = finding.problem.fix.contains(&command);
+    let is_cause = match node.spec.availability {
+        Availability::Drain => !has_failed(last),
+        Availability::Pause => has_command,
+        Availability::Active => false,
+    };
+    if !is_cause || last.spec != task.spec {
+        return;
+    }
+    if !has_command {
         finding.add_likely_cause(
             &format!("Its node {name} was drained."),
             &format!("To undo the drain, run `{command}`."),

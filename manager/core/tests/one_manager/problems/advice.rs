@@ -78,6 +78,17 @@ fn undoing_a_drain_precedes_a_rollback() {
 }
 
 #[test]
+fn undoing_a_pause_precedes_a_rollback() {
+    let mut swarm = Swarm::new();
+    swarm.create(on_worker(service("web:1", 1)));
+    edit_web(&mut swarm, |spec| spec.task.container.image = "web:2".to_owned());
+    swarm.wait(60);
+    edit_worker(&mut swarm, |spec| spec.availability = Availability::Pause);
+    swarm.crashing_image = Some("web:2");
+    expect(&mut swarm, "paused", "shoal node update --availability active two");
+}
+
+#[test]
 fn earlier_slowness_does_not_clear_a_release() {
     let report = |swarm: &mut Swarm, fault: ProbeFault| {
         let mut report = HealthReport::default();
