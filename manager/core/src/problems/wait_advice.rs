@@ -70,6 +70,10 @@ pub(super) fn activity(
             Activity::Stuck(causes.join(" "), fix)
         }
         (_, Some(fix)) if has_stale_address(tables, last) => Activity::Stuck(causes.join(" "), fix),
+        (_, Some(_)) if calls_itself(tables, last) => {
+            causes.push("The service calls itself, and may have no free worker to answer that call.".to_owned());
+            Activity::Waiting(causes.join(" "), for_own_call(last.service))
+        }
         (TaskLoad::Busy, None) => Activity::Busy,
         (TaskLoad::Idle | TaskLoad::Moderate, None) => Activity::Unknown,
         (load, Some(fix)) => {
@@ -95,6 +99,21 @@ fn has_stale_address(tables: &Tables, link: &Link<'_>) -> bool {
         return false;
     };
     matches!(peer_at(tables, link.task, address.ip()), Peer::Gone)
+}
+
+fn calls_itself(tables: &Tables, link: &Link<'_>) -> bool {
+    let Some(PeerWait::Answer(address)) = link.wait() else {
+        return false;
+    };
+    matches!(peer_at(tables, link.task, address.ip()), Peer::Service(server) if server.id == link.service.id)
+}
+
+fn for_own_call(service: &Service) -> String {
+    format!(
+        "Undo the setting or the code that makes that call, or give {} more workers or threads. A restart helps only \
+         until the next such request.",
+        service.spec.name
+    )
 }
 
 fn host(tables: &Tables, link: &Link<'_>) -> String {

@@ -239,6 +239,20 @@ fn a_site_that_fails_at_once_waits_for_nothing() {
 }
 
 #[test]
+fn a_site_that_calls_itself_needs_more_workers() {
+    let mut swarm = chain_of_services();
+    let itself = PeerWait::Answer(address(&swarm, "shop_web", 8080));
+    let problem = fail_with(
+        &mut swarm,
+        ProbeFault::Timeout,
+        &[("shop_web", TaskLoad::Idle, Some(itself))],
+    );
+    assert!(problem.cause.contains("calls itself"), "{problem:?}");
+    assert!(problem.fix.contains("give shop_web more workers"), "{problem:?}");
+    assert!(!problem.fix.contains("--force"), "{problem:?}");
+}
+
+#[test]
 fn a_busy_site_gets_a_rate_limit() {
     let mut swarm = chain_of_services();
     let problem = fail_with(&mut swarm, ProbeFault::Timeout, &[("shop_web", TaskLoad::Busy, None)]);
