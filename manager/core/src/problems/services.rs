@@ -424,9 +424,8 @@ impl AvailabilityRules<'_> {
         }
         let own = reverts::reverted_image(tables, service, check.now)
             .or_else(|| rollbacks::suspected_release(tables, service, check.now));
-        let has_completed = |task: &Task| task.status.state == TaskState::Complete && *task.spec == service.spec.task;
         let has_worked = is_job
-            && (tables.service_tasks(service.id).any(|task| has_completed(task))
+            && (has_completed_task(tables, service)
                 || own.as_ref().is_some_and(|own| was_cleared(tables, service, own)));
         if (own.is_some() && !has_worked) || has_kills {
             return own;
@@ -790,6 +789,9 @@ impl AvailabilityRules<'_> {
         } else {
             self.failure_advice(check.tables)
         };
+        if outcome == Some(RunOutcome::Failed) && !precedes_update && has_completed_task(check.tables, service) {
+            cause += " An earlier task succeeded with the same image and settings.";
+        }
         if let Some((suspicion, cleanup)) = task_fixes::for_interrupted_run(&service.spec, &self.slots.failed) {
             cause = format!("{cause} {suspicion}");
             fix = format!("{fix} {cleanup}");
@@ -1038,6 +1040,12 @@ impl AvailabilityRules<'_> {
             check.add(Rule::UpdateStuck, &title, cause, &fix);
         }
     }
+}
+
+/// Returns whether a stored task of the job has succeeded with its present spec.
+fn has_completed_task(tables: &Tables, job: &Service) -> bool {
+    let mut tasks = tables.service_tasks(job.id);
+    tasks.any(|task| task.status.state == TaskState::Complete && *task.spec == job.spec.task)
 }
 
 /// Returns whether the job's open problem has not blamed this release. The run that succeeded after it may since have

@@ -744,6 +744,28 @@ fn a_job_fails_after_its_release() {
 }
 
 #[test]
+fn a_job_that_has_worked_is_advised_to_correct_its_input() {
+    let mut swarm = Swarm::new();
+    let mut job = labelled("schedule", "*/5 * * * *", service("report", 1));
+    job.mode = ServiceMode::ReplicatedJob {
+        max_concurrent: 1,
+        total_completions: 1,
+    };
+    job.task.restart.condition = RestartCondition::None;
+    swarm.create(job);
+    swarm.wait(400);
+    swarm.crashing_image = Some("report");
+    swarm.crashes_like = "logs-an-unknown-error";
+    swarm.wait(400);
+    let problem = &swarm.announced()[0].problem;
+    assert!(problem.cause.contains("An earlier task succeeded"), "{problem:?}");
+    assert!(
+        problem.fix.contains("correct the variable, row, key or file"),
+        "{problem:?}"
+    );
+}
+
+#[test]
 fn a_certificate_s_expiry_is_announced_although_it_was_predicted() {
     let mut swarm = Swarm::new();
     let expires_at = swarm.host.now + Duration::from_secs(500);

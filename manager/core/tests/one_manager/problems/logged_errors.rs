@@ -24,6 +24,8 @@ pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
         LoggedError::Configuration
     } else if image == "logs-and-cannot-write" {
         LoggedError::ReadOnlyDatabase
+    } else if image == "logs-an-unknown-error" {
+        LoggedError::Unknown
     } else if image == "logs-and-is-denied" {
         LoggedError::FilePermission
     } else {
