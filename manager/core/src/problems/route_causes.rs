@@ -597,8 +597,8 @@ fn just_stopped(
             return Some((
                 format!("Service {name} has exited with code 0 and is not restarted."),
                 format!(
-                    "If it should keep running, run {}, and set its restart condition to any.",
-                    restart_command(name)
+                    "If it should keep running, run `shoal service update --restart-condition any --force {name}`{}.",
+                    remedies::in_compose_file(&other.spec, "deploy.restart_policy.condition", "any")
                 ),
             ));
         }

@@ -238,7 +238,8 @@ fn a_database_exits_after_the_release_of_its_site() {
     swarm.create(database);
     swarm.wait(5);
     swarm.fail_routes(&[SITE]);
-    expect(&mut swarm, "shop_db has exited", "shoal service update --force shop_db");
+    let command = "shoal service update --restart-condition any --force shop_db";
+    expect(&mut swarm, "shop_db has exited", command);
 }
 
 #[test]
