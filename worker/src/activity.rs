@@ -162,6 +162,7 @@ impl Window {
             logged_since: self.logged_error.and_then(|error| self.errors.first_logged(error)),
             mount_fault: self.mounts.fault().cloned(),
             main_client: self.observer.main_client(),
+            accepts_connections: self.observer.accepts_connections(),
             listens_only_on_loopback: self.observer.listens_only_on_loopback(),
             user_commands: self.user_commands.clone(),
         })

@@ -23,6 +23,9 @@ pub struct TaskActivity {
     pub mount_fault: Option<MountFault>,
     #[serde(default)]
     pub main_client: Option<MainClient>,
+    /// It has a TCP server that other containers can reach, unlike most workers.
+    #[serde(default)]
+    pub accepts_connections: bool,
     /// It has a TCP server, but no other container can reach that.
     #[serde(default)]
     pub listens_only_on_loopback: bool,

@@ -27,6 +27,7 @@ pub struct WaitObserver {
     /// The inodes of the other DNS sockets in the previous observation.
     previous_lookups: BTreeSet<u32>,
     main_client: Option<MainClient>,
+    accepts_connections: bool,
     listens_only_on_loopback: bool,
 }
 
@@ -39,6 +40,7 @@ impl WaitObserver {
     pub fn observe(&mut self, namespace: &Path) -> io::Result<Option<BTreeSet<PeerWait>>> {
         let sockets = Sockets::read(namespace)?;
         self.main_client = main_client(&sockets);
+        self.accepts_connections = sockets.listening_addresses.iter().any(|address| !address.is_loopback());
         self.listens_only_on_loopback = listens_only_on_loopback(&sockets);
         Ok(self.waits(&sockets))
     }
@@ -47,6 +49,12 @@ impl WaitObserver {
     #[must_use]
     pub fn main_client(&self) -> Option<MainClient> {
         self.main_client
+    }
+
+    /// Returns whether, in the last observation, the container had a TCP server that others could reach.
+    #[must_use]
+    pub fn accepts_connections(&self) -> bool {
+        self.accepts_connections
     }
 
     /// Returns whether, in the last observation, the container had a TCP server that only it could reach, and no other.

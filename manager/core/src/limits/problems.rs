@@ -173,6 +173,9 @@ pub(crate) const WAIT_CHAIN_MAX: usize = 3;
 /// The services whose tasks' activity the nodes report. More sites fail at once only for a shared cause, which has its
 /// own problem.
 pub(crate) const OBSERVED_SERVICES_MAX: usize = 50;
+
+/// The servers and backends of one failing site among those. A small project has no more services.
+pub(crate) const OBSERVED_BACKENDS_MAX: usize = 8;
 /// The side effects of a rollback that an alert names, so that it stays readable on a phone. The rollback warns of all.
 pub(crate) const SIDE_EFFECTS_NAMED_MAX: usize = 3;
 

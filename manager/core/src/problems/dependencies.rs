@@ -11,7 +11,9 @@ use shoal_proto::model::{MountKind, Rule, Service, ServiceSpec, Timestamp};
 use super::check::{AVAILABILITY, Check, Key, Subject, Suspect, family, sentence};
 use crate::alerts::silenced_until;
 use crate::explain::remedies::{self, up_command};
-use crate::limits::{BACKOFF_RESET_AFTER, DEPENDENCIES_NAMED_MAX, ROUTE_RELEASE_SUSPECTED, SLOW_START};
+use crate::limits::{
+    BACKOFF_RESET_AFTER, DEPENDENCIES_NAMED_MAX, OBSERVED_BACKENDS_MAX, ROUTE_RELEASE_SUSPECTED, SLOW_START,
+};
 use crate::named_hosts::{self, networks, resolves_to};
 use crate::predicates::{has_run_for, host_words, missing_dependency};
 use crate::routes::named_service;
@@ -197,7 +199,7 @@ pub(super) fn servers_and_backends<'a>(tables: &'a Tables, site: &'a Service) ->
             found.push(other);
         }
     }
-    found.truncate(DEPENDENCIES_NAMED_MAX);
+    found.truncate(OBSERVED_BACKENDS_MAX);
     found
 }
 

@@ -10,8 +10,8 @@ use shoal_syntax::label::ROUTE_TIMEOUT;
 
 use super::check::{AVAILABILITY, Check, Observations, Suspect, family, sentence};
 use super::dependencies::{
-    Dependencies, declares, names_host, needed_in_stack, removed_dependency, removed_external, servers_and_backends,
-    servers_in_stack, without_tasks,
+    Dependencies, declares, names_host, needed_in_stack, removed_dependency, removed_external, servers_in_stack,
+    without_tasks,
 };
 use super::disks;
 use super::error_rates::equivalent_fault;
@@ -34,7 +34,7 @@ use super::server_changes::{
     ambiguous_server, competing_client, failed_job, readdressed_server, recreated_server, restarted_server,
 };
 use super::sign_in::{sign_in_release, sign_in_suspicion};
-use super::site_logs::{logged_cause, own_error};
+use super::site_logs::{logged_by_backend, logged_cause, own_error};
 use super::site_mounts::{is_effect_of, mount_cause, outdated_file};
 use super::slots::Slots;
 use super::task_fixes::{for_slow_stop, restart_command};
@@ -237,8 +237,8 @@ impl Evidence {
         leads.extend(mount.map(|found| (found.cause, found.fix)));
         // If the errors cleared and then returned, date the restore from their return.
         let onset = onset.map(|onset| onset.max(first_reported(check, fault)));
-        let mut logged = logged_cause(check, service, &servers, onset)
-            .or_else(|| logged_cause(check, service, &servers_and_backends(check.tables, service), onset));
+        let mut logged =
+            logged_cause(check, service, &servers, onset).or_else(|| logged_by_backend(check, service, onset));
         // A wait names the server that does not answer.
         let is_waiting = matches!(activity, Activity::Waiting(..));
         let hangs = symptom(check, url, fault) == Some(ProbeFault::Timeout);

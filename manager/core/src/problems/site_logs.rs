@@ -3,6 +3,7 @@
 use shoal_proto::model::{LoggedError, Service, ServiceId, Timestamp};
 
 use super::check::{Check, sentence};
+use super::dependencies::servers_and_backends;
 use super::task_fixes::{logs_command, restart_command, server_restart};
 use super::waits::{Link, Peer, peer_at, reported_tasks};
 use crate::alerts::LOG_OF_TASK;
@@ -150,6 +151,17 @@ pub(super) fn logged_cause(
         cause,
         fix,
     })
+}
+
+/// Like [`logged_cause`], for the backends that the site's settings do not name. A service without a server is a worker,
+/// whose errors reach no visitor.
+pub(super) fn logged_by_backend(check: &Check<'_>, site: &Service, onset: Option<Timestamp>) -> Option<LoggedCause> {
+    let mut backends = servers_and_backends(check.tables, site);
+    backends.retain(|backend| {
+        let links = reported_tasks(check.tables, check.observed, backend);
+        links.iter().any(|link| link.activity.accepts_connections)
+    });
+    logged_cause(check, site, &backends, onset)
 }
 
 /// Explains refused connections by a server that no other container can reach. `symptom` begins the cause.

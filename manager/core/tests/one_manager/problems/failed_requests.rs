@@ -37,6 +37,7 @@ fn fail_orders(kind: FailureKind, load: TaskLoad) -> Problem {
         let mut report = partial_errors("shop_web", failures);
         if observed(&swarm).contains(&"shop_web") {
             report.task_activity.push(TaskActivity {
+                accepts_connections: false,
                 listens_only_on_loopback: false,
                 task: task(&swarm, "shop_web").id,
                 load,
@@ -153,6 +154,7 @@ fn a_server_on_localhost_explains_refused_connections() {
                 logged_since: None,
                 mount_fault: None,
                 main_client: None,
+                accepts_connections: false,
                 listens_only_on_loopback: name != "shop_web",
                 user_commands: Vec::new(),
             });

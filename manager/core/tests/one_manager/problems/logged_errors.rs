@@ -99,6 +99,7 @@ fn failure_report(swarm: &Swarm, logs: &[(&str, LoggedError)], mount_fault: Opti
             logged_since: None,
             mount_fault: mount_fault.cloned(),
             main_client: None,
+            accepts_connections: *name != "shop_mailer",
             listens_only_on_loopback: false,
             task: task(swarm, name).id,
             load: TaskLoad::Idle,
@@ -142,13 +143,18 @@ fn a_worker_and_its_site_give_one_message_only_for_the_same_error_of_the_same_da
 #[test]
 fn a_backend_that_no_setting_names_explains_a_site_without_errors_of_its_own() {
     let add_backend = |swarm: &mut Swarm| {
-        swarm.create(attached("api", on_manager(in_stack("shop", "api", service("api", 1)))));
+        for name in ["api", "mailer"] {
+            swarm.create(attached(name, on_manager(in_stack("shop", name, service(name, 1)))));
+        }
         swarm.wait(1000);
     };
     let of_backend = ("shop_api", LoggedError::Exception);
     let problem = fail_after(add_backend, &[of_backend], None);
     assert!(problem.cause.contains("The log of task shop_api.1"), "{problem:#?}");
     assert!(problem.fix.contains("shop_api` has the details"), "{problem:#?}");
+
+    let problem = fail_after(add_backend, &[("shop_mailer", LoggedError::MissingFile)], None);
+    assert!(!problem.cause.contains("The log of task"), "{problem:#?}");
 
     let problem = fail_after(add_backend, &[of_backend, ("shop_web", LoggedError::Exception)], None);
     assert!(problem.cause.contains("The log of task shop_web.1"), "{problem:#?}");
@@ -192,6 +198,7 @@ fn no_node_is_suspected_if_the_tasks_on_others_fail_too() {
                 logged_since: None,
                 mount_fault: None,
                 main_client: None,
+                accepts_connections: false,
                 listens_only_on_loopback: false,
                 task: task.id,
                 load: TaskLoad::Idle,

@@ -95,6 +95,7 @@ fn fail_and_log(
                 logged_since: None,
                 mount_fault: None,
                 main_client: None,
+                accepts_connections: false,
                 listens_only_on_loopback: false,
                 task: task(swarm, name).id,
                 load: *load,
@@ -296,6 +297,7 @@ fn the_client_that_has_used_up_the_connections_is_the_one_to_restart() {
         for name in observed(&swarm) {
             report.task_activity.push(TaskActivity {
                 user_commands: Vec::new(),
+                accepts_connections: false,
                 listens_only_on_loopback: false,
                 task: task(&swarm, name).id,
                 load: TaskLoad::Idle,
