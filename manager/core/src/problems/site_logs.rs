@@ -137,8 +137,15 @@ pub(super) fn logged_cause(
     }
     let restart = restart_command(&site.spec.name);
     if error.is_vague() {
+        // A database logs no exceptions, so one that a server logs comes from a backend.
+        let program = if error == LoggedError::Exception {
+            link.service
+        } else {
+            site
+        };
         fix += &format!(
-            " If the program hangs, has cached something outdated or has an edited file, replace it with {restart}."
+            " If the program hangs, has cached something outdated or has an edited file, replace it with {}.",
+            restart_command(&program.spec.name)
         );
     } else if !fix.contains(&restart) {
         fix += &format!(" If the site still fails after the repair, restart it with {restart}.");

@@ -152,6 +152,7 @@ fn a_backend_that_no_setting_names_explains_a_site_without_errors_of_its_own() {
     let problem = fail_after(add_backend, &[of_backend], None);
     assert!(problem.cause.contains("The log of task shop_api.1"), "{problem:#?}");
     assert!(problem.fix.contains("shop_api` has the details"), "{problem:#?}");
+    assert!(problem.fix.contains("--force shop_api`"), "{problem:#?}");
 
     let problem = fail_after(add_backend, &[("shop_mailer", LoggedError::MissingFile)], None);
     assert!(!problem.cause.contains("The log of task"), "{problem:#?}");
