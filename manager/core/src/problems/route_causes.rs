@@ -382,11 +382,8 @@ fn missing_files(check: &Check<'_>, service: &Service, status: u16, onset: Times
         None => replaced_container(check.tables, service, onset).or(in_volume),
     };
     let after_command = || {
-        let (cause, mut fix) = command_before(check, service, onset)?;
-        if let Some((suspicion, remedy)) = &guess {
-            fix = format!("{fix} If none has, look further. {suspicion} {remedy}");
-        }
-        Some((cause, fix))
+        let command = command_before(check, service, onset)?;
+        Some(join(std::iter::once(command).chain(guess.clone()).collect()))
     };
     // An exception gives status 500.
     let logged = logged_cause(check, service, &[], Some(onset)).filter(|logged| !logged.error.is_vague());

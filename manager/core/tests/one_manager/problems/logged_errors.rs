@@ -655,7 +655,6 @@ fn a_refused_probe_names_a_command_before_it_guesses_at_files() {
     swarm.wait(1000);
     let problem = fail_after_command(&mut swarm, 403);
     assert!(problem.cause.contains("ran commands in shop_web.1"), "{problem:#?}");
-    assert!(!problem.cause.contains("missing"), "{problem:#?}");
     assert!(problem.fix.starts_with("`shoal audit "), "{problem:#?}");
-    assert!(problem.fix.contains("missing from its volume"), "{problem:#?}");
+    assert!(problem.cause.contains("missing from its volume"), "{problem:#?}");
 }
