@@ -6,6 +6,7 @@ use shoal_proto::model::{Activity, BackupRecord};
 use super::backup_failures::{BackupFailure, COMMAND_NOT_EXECUTABLE, COMMAND_NOT_FOUND};
 use super::error_remedies::remedy_in;
 use super::intact_copies;
+use super::task_fixes::SEE_USER_COMMANDS;
 use crate::backups::risk::retention_refusal;
 
 pub(super) const SEE_STATUS: &str = "Run `shoal backup status` to see the cause and the age of each copy.";
@@ -155,9 +156,10 @@ pub(super) fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: b
 
 fn for_failed_command(record: &BackupRecord) -> String {
     format!(
-        "`shoal backup status {}` shows the command's output. If the service's port, users, variables or paths have \
-         changed, adapt the command in that label, and deploy it. If it waits for a lock, end the session that holds \
-         that. Otherwise repair what the output reports, such as a setting, a privilege or an expired key.",
+        "`shoal backup status {}` shows the command's output. If the service's port, users, variables, tables or paths \
+         have changed, adapt the command in that label, and deploy it. If it waits for a lock, end the session that \
+         holds that. Otherwise repair what the output reports, such as a setting, a privilege or an expired key. \
+         {SEE_USER_COMMANDS}",
         record.subject()
     )
 }

@@ -458,8 +458,16 @@ fn add_release(tables: &Tables, finding: &mut Finding, record: &BackupRecord, no
         && let Some(backup) = &record.backup
         && let Some(release) = release_between(tables, service, backup.at, failed_at)
     {
-        let fix = format!("Or give up that release, and then repeat the backup. {}", release.fix);
-        finding.add_texts(&release.cause, &fix);
+        let cause = format!(
+            "{} No backup has succeeded since, which may be a coincidence.",
+            release.cause
+        );
+        let fix = format!(
+            "A rollback restarts the service without a new backup, so suspect the release only if the output points to \
+             it. {}",
+            release.fix
+        );
+        finding.add_texts(&cause, &fix);
     }
 }
 

@@ -27,8 +27,8 @@ const CORRECT_INPUT: &str = "If the code has not changed, correct the variable, 
     adapt the code if the format of its input has changed.";
 
 /// Nodes report the times of such commands only while a site fails. A day covers the interval of most jobs.
-const SEE_USER_COMMANDS: &str =
-    "If someone has changed the database by hand, `shoal audit --action exec --since 24h` may show the command.";
+pub(super) const SEE_USER_COMMANDS: &str =
+    "If someone has changed data or settings by hand, `shoal audit --action exec --since 24h` may show the command.";
 
 /// Part of the advice for a device with a new name. The event for a lost volume recognizes it.
 pub(super) const RENAME_VOLUME: &str = "rename the volume too";
