@@ -125,7 +125,8 @@ pub(crate) fn request_name(method: &Method, url: &str, route_url: &str) -> Optio
 
 /// Returns whether the request writes to a path without an ID, such as `POST /api/orders`.
 pub(crate) fn writes_to_fixed_path(method: &Method, url: &str, route_url: &str) -> bool {
-    !method.is_safe() && request_name(method, url, route_url).is_some_and(|name| !name.ends_with('*'))
+    let mut own_segments = path_segments(url).skip(path_segments(route_url).count());
+    !method.is_safe() && own_segments.all(|segment| is_prefix(segment) || is_word(segment))
 }
 
 fn path_segments(url: &str) -> impl Iterator<Item = &str> {
@@ -173,6 +174,7 @@ mod tests {
     fn a_fixed_path_has_no_id() {
         for (method, path, expected) in [
             (Method::POST, "/api/v1/orders", true),
+            (Method::POST, "/account/login", true),
             (Method::GET, "/api/v1/orders", false),
             (Method::POST, "/rooms/17/messages", false),
             (Method::PUT, "/17", false),
