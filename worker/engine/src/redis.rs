@@ -18,18 +18,10 @@ const APPEND_ONLY_FILES: [&str; 2] = ["appendonly.aof", "appendonlydir"];
 /// The options that give those files other names.
 const RENAMING_OPTIONS: [&str; 3] = ["--appenddirname", "--appendfilename", "--dbfilename"];
 
-/// What may precede the options: the servers, the entry point of their official images, and a shell or an init.
-const KNOWN_LAUNCHERS: [&str; 9] = [
-    "redis-server",
-    "valkey-server",
-    "docker-entrypoint.sh",
-    "tini",
-    "--",
-    "sh",
-    "bash",
-    "-c",
-    "exec",
-];
+const SERVERS: [&str; 2] = ["redis-server", "valkey-server"];
+
+/// The entry point of the official images, which passes options on to the server.
+const OFFICIAL_SCRIPT: &str = "docker-entrypoint.sh";
 
 /// Returns the host's path of the data directory, if the command certainly turns the append-only file on there.
 pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<PathBuf> {
@@ -46,10 +38,7 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
     if !value_of("--appendonly")?.eq_ignore_ascii_case("yes") {
         return None;
     }
-    let may_use_other_files = |word: &&str| {
-        let is_configuration = Path::new(word).extension().is_some_and(|extension| extension == "conf");
-        is_configuration || RENAMING_OPTIONS.contains(word)
-    };
+    let may_use_other_files = |word: &&str| has_extension(word, "conf") || RENAMING_OPTIONS.contains(word);
     // An earlier command of a shell script may change the directory, or convert the snapshot.
     let has_separator = |argument: &String| argument.trim().contains([';', '&', '|', '\n']);
     let is_script = words.contains(&"-c") && arguments.clone().any(has_separator);
@@ -62,14 +51,18 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
     mount.writable.then_some(path)
 }
 
-/// Returns whether an unknown program gets the options. It may convert the snapshot before it starts Redis.
+/// Returns whether the options go to an unknown program, or through an unknown script. Either may convert the snapshot.
 fn has_own_launcher(words: &[&str]) -> bool {
     let is_option = |word: &str| word.starts_with("--") && word != "--";
-    let mut programs = words.iter().take_while(|word| !is_option(word));
-    programs.any(|program| {
-        let name = program.rsplit('/').next().unwrap_or(program);
-        !KNOWN_LAUNCHERS.contains(&name)
-    })
+    let before_options = words.iter().take_while(|word| !is_option(word));
+    let programs: Vec<&str> = before_options.filter_map(|word| word.rsplit('/').next()).collect();
+    let is_own_script = |name: &&str| *name != OFFICIAL_SCRIPT && has_extension(name, "sh");
+    let starts_server = |name: &&str| *name == OFFICIAL_SCRIPT || SERVERS.contains(name);
+    programs.iter().any(is_own_script) || !programs.last().is_none_or(starts_server)
+}
+
+fn has_extension(path: &str, extension: &str) -> bool {
+    Path::new(path).extension().is_some_and(|own| own == extension)
 }
 
 /// Fails if the result of [`append_only_directory`] has a snapshot, but no append-only file. Blocks.
@@ -111,6 +104,8 @@ mod tests {
             ("sh|-c|./convert.sh && redis-server --appendonly yes", None),
             ("/convert-and-start.sh|redis-server|--appendonly|yes", None),
             ("/usr/local/bin/docker-entrypoint.sh|--appendonly|yes", Some("/volume")),
+            ("/start|--appendonly|yes", None),
+            ("gosu|redis|nice|redis-server|--appendonly|yes", Some("/volume")),
             ("redis-server", None),
         ] {
             let config = ContainerConfig {
