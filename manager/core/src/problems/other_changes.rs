@@ -32,7 +32,7 @@ pub(super) fn change_besides_restart(
 ) -> Option<(String, String)> {
     let tables = check.tables;
     let mut tasks = tasks_in_doubt(check, service).into_iter();
-    describe_restore(tables, service, since)
+    describe_restore(tables, service, Timestamp::default(), since)
         .or_else(|| describe_scaling(service, since))
         .or_else(|| tasks.find_map(|task| describe_move(tables, service, task, since)))
 }
@@ -54,13 +54,20 @@ pub(super) fn is_shortly_before(change: Timestamp, since: Timestamp) -> bool {
     change <= since && since.since(change) < ROUTE_RELEASE_PROVEN
 }
 
-fn describe_restore(tables: &Tables, service: &Service, since: Timestamp) -> Option<(String, String)> {
+/// Ignores a restore that ended before `earliest`.
+pub(super) fn describe_restore(
+    tables: &Tables,
+    service: &Service,
+    earliest: Timestamp,
+    since: Timestamp,
+) -> Option<(String, String)> {
     for record in tables.service_backup_records(&service.spec.name) {
         let Some(outcome) = record.outcomes.get(&Activity::Restore) else {
             continue;
         };
         // The task is stopped during the restore, so the errors may begin just before it ends.
-        if outcome.failures > 0 || !is_shortly_before(outcome.at, since + RESTORE_ERRORS_LEAD) {
+        if outcome.failures > 0 || outcome.at < earliest || !is_shortly_before(outcome.at, since + RESTORE_ERRORS_LEAD)
+        {
             continue;
         }
         let subject = record.subject();

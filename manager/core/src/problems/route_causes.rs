@@ -17,7 +17,8 @@ use super::disks;
 use super::error_rates::equivalent_fault;
 use super::expired_secrets::expired_certificate;
 use super::other_changes::{
-    change_before, change_besides_restart, job_on_same_files, job_with_lock, killed_task, replaced_container,
+    change_before, change_besides_restart, describe_restore, job_on_same_files, job_with_lock, killed_task,
+    replaced_container,
 };
 use super::probes::FailingProbe;
 use super::reverts::incomplete_revert;
@@ -107,7 +108,7 @@ pub(super) fn likely_cause(
         .as_ref()
         .is_some_and(|release| release.has_command && release.explains(onset));
     if has_rollback {
-        leads.extend(command_after_release(check, service, release.as_ref(), onset));
+        leads.extend(suspect_after_release(check, service, release.as_ref(), onset));
     }
     let mut release = release.and_then(|release| release_lead(release, onset));
     // A rollback precedes every update of the service, even a restart, which would overwrite the spec that it restores.
@@ -163,19 +164,23 @@ pub(super) fn likely_cause(
     join(leads)
 }
 
-/// Returns the cause and the fix for a user's command that is a better suspect than the release, because the site
-/// showed no failure between the two.
-fn command_after_release(
+/// Returns the cause and the fix for a restore or a user's command that has followed the release, and is the better
+/// suspect. A command is that only if the release seemed to work, because people often run one to check a release.
+fn suspect_after_release(
     check: &Check<'_>,
     site: &Service,
     release: Option<&Suspicion>,
     onset: Timestamp,
 ) -> Option<(String, String)> {
+    let tables = check.tables;
     let rolled_out_at = release?.rolled_out_at?;
-    if onset.since(rolled_out_at) < RELEASE_SEEMS_GOOD || !own_error(check, site).is_none_or(may_follow_command) {
-        return None;
+    let mut services = std::iter::once(site).chain(servers_in_stack(tables, site));
+    let mut suspect = services.find_map(|service| describe_restore(tables, service, rolled_out_at, onset));
+    let seemed_to_work = onset.since(rolled_out_at) >= RELEASE_SEEMS_GOOD;
+    if suspect.is_none() && seemed_to_work && own_error(check, site).is_none_or(may_follow_command) {
+        suspect = command_between(check, site, rolled_out_at, onset);
     }
-    let (cause, fix) = command_between(check, site, rolled_out_at, onset)?;
+    let (cause, fix) = suspect?;
     Some((
         format!("{cause} The last release is a lesser suspect, because no errors were reported at first."),
         format!("{fix} Only otherwise suspect the release."),

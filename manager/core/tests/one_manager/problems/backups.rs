@@ -435,6 +435,25 @@ fn errors_after_a_restore_name_it() {
 }
 
 #[test]
+fn a_restore_precedes_the_release_that_came_before_it() {
+    let mut swarm = with_default_backups();
+    let mut site = with_routes(&[SITE], in_stack("shop", "web", service("web:1", 1)));
+    swarm.release(site.clone(), false);
+    for _check_then_backups in 0..3 {
+        end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    }
+    let backup_time = swarm.host.now;
+    "web:2".clone_into(&mut site.task.container.image);
+    swarm.release(site, false);
+    swarm.wait(40);
+    restore(&mut swarm, backup_time);
+    swarm.fail_routes(&[SITE]);
+    expect(&mut swarm, "restored the backup of", "shoal backup ls shop_db.1");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("rollback"), "{fix}");
+}
+
+#[test]
 fn a_warning_of_a_backup_is_critical() {
     let mut swarm = with_default_backups();
     end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
