@@ -109,10 +109,11 @@ fn calls_itself(tables: &Tables, link: &Link<'_>) -> bool {
 }
 
 fn for_own_call(service: &Service) -> String {
+    let name = &service.spec.name;
     format!(
-        "Undo the setting or the code that makes that call, or give {} more workers or threads. A restart helps only \
-         until the next such request.",
-        service.spec.name
+        "Undo the setting or the code that makes that call, or give {name} more workers or threads. Then end the calls \
+         that hang with {}.",
+        restart_command(name)
     )
 }
 

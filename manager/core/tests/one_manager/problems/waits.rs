@@ -250,7 +250,7 @@ fn a_site_that_calls_itself_needs_more_workers() {
     );
     assert!(problem.cause.contains("calls itself"), "{problem:?}");
     assert!(problem.fix.contains("give shop_web more workers"), "{problem:?}");
-    assert!(!problem.fix.contains("--force"), "{problem:?}");
+    assert_eq!(problem.fix.matches("--force shop_web").count(), 1, "{problem:?}");
 }
 
 #[test]
