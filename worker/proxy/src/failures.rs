@@ -12,7 +12,7 @@ use hyper::Method;
 use shoal_proto::model::{FailureKind, FailureSummary};
 
 use crate::limits::{
-    CLIENTS_OF_ONE_TASK_MIN, FAILURES_OF_ONE_TASK_MIN, PATH_PREFIXES_MAX, PATH_WORD_BYTES_MAX,
+    CLIENTS_OF_ONE_TASK_MIN, FAILURES_OF_ONE_TASK_MIN, FIXED_PATH_WORDS_MAX, PATH_PREFIXES_MAX, PATH_WORD_BYTES_MAX,
     SUMMARIZED_FAILURE_AGE_MAX, SUMMARIZED_FAILURES_MAX, SUMMARIZED_FAILURES_MIN, SUMMARIZED_PERCENT_MIN,
 };
 
@@ -125,8 +125,10 @@ pub(crate) fn request_name(method: &Method, url: &str, route_url: &str) -> Optio
 
 /// Returns whether the request writes to a path without an ID, such as `POST /api/orders`.
 pub(crate) fn writes_to_fixed_path(method: &Method, url: &str, route_url: &str) -> bool {
-    let mut own_segments = path_segments(url).skip(path_segments(route_url).count());
-    !method.is_safe() && own_segments.all(|segment| is_prefix(segment) || is_word(segment))
+    let own_segments = path_segments(url).skip(path_segments(route_url).count());
+    let mut words = own_segments.skip_while(|segment| is_prefix(segment));
+    let has_only_words = words.by_ref().take(FIXED_PATH_WORDS_MAX).all(is_word);
+    !method.is_safe() && has_only_words && words.next().is_none()
 }
 
 fn path_segments(url: &str) -> impl Iterator<Item = &str> {
@@ -177,6 +179,7 @@ mod tests {
             (Method::POST, "/account/login", true),
             (Method::GET, "/api/v1/orders", false),
             (Method::POST, "/rooms/17/messages", false),
+            (Method::POST, "/posts/summer-sale/views", false),
             (Method::PUT, "/17", false),
         ] {
             let url = format!("https://shop.test{path}");

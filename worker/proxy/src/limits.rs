@@ -160,6 +160,9 @@ pub(crate) const PATH_WORD_BYTES_MAX: usize = 16;
 /// The segments that may precede that word: a language, `api` and a version.
 pub(crate) const PATH_PREFIXES_MAX: usize = 3;
 
+/// A path with more words probably has an item's name, as in `/posts/summer-sale/views`.
+pub(crate) const FIXED_PATH_WORDS_MAX: usize = 2;
+
 /// The bytes of a path or host in the access log.
 pub(crate) const LOG_TEXT_BYTES: usize = 256;
 
