@@ -168,7 +168,17 @@ pub(super) fn logged_by_backend(check: &Check<'_>, site: &Service, onset: Option
         let links = reported_tasks(check.tables, check.observed, backend);
         links.iter().any(|link| link.activity.accepts_connections)
     });
-    logged_cause(check, site, &backends, onset)
+    let mut found = logged_cause(check, site, &backends, onset)?;
+    if backends.len() > 1 {
+        // A worker may serve only its metrics.
+        let names = backends.iter().map(|backend| backend.spec.name.clone()).collect();
+        found.cause += &format!(
+            " That may be unrelated: any of {} can be the site's backend.",
+            name_list(names)
+        );
+        found.fix += " If the site does not use that service, read the logs of the others.";
+    }
+    Some(found)
 }
 
 /// Explains refused connections by a server that no other container can reach. `symptom` begins the cause.

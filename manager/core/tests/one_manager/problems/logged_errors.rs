@@ -162,6 +162,23 @@ fn a_backend_that_no_setting_names_explains_a_site_without_errors_of_its_own() {
 }
 
 #[test]
+fn an_error_of_one_of_several_possible_backends_is_only_a_guess() {
+    let add_backends = |swarm: &mut Swarm| {
+        for name in ["api", "exporter"] {
+            swarm.create(attached(name, on_manager(in_stack("shop", name, service(name, 1)))));
+        }
+        swarm.wait(1000);
+    };
+    let logs = [
+        ("shop_api", LoggedError::Unknown),
+        ("shop_exporter", LoggedError::MissingFile),
+    ];
+    let problem = fail_after(add_backends, &logs, None);
+    let (_, doubt) = problem.cause.split_once("That may be unrelated").unwrap();
+    assert!(doubt.contains("shop_api"), "{problem:#?}");
+}
+
+#[test]
 fn the_scaling_of_a_site_explains_only_the_errors_that_its_requests_cause() {
     let scale_up = |swarm: &mut Swarm| {
         let mut spec = swarm
