@@ -261,6 +261,17 @@ impl Executor {
         }
     }
 
+    /// Completes any flush of these addresses, which would otherwise end the first connections of their next owner.
+    pub(super) fn finish_flush(&self, addresses: impl IntoIterator<Item = IpAddr>) -> Result<(), NetworkError> {
+        if !addresses.into_iter().any(|address| self.reaper.will_flush(address)) {
+            return Ok(());
+        }
+        self.reaper.wait().map_err(|source| NetworkError::Kernel {
+            step: "flush the connections to a reused address".to_owned(),
+            source,
+        })
+    }
+
     /// Schedules a flush of the UDP flows that reached the host's `ports` before they were published.
     pub(super) fn flush_untranslated(&mut self, ports: BTreeSet<u16>) {
         if let Err(error) = self.reaper.flush_untranslated(ports) {

@@ -111,7 +111,10 @@ impl Actor {
 
     fn set_up_endpoint(&mut self, record: &EndpointRecord, plan: &NetworkPlan) -> Result<(), NetworkError> {
         let container = record.container_id();
-        self.update_networks_of(&record.layout.interfaces)?;
+        let interfaces = &record.layout.interfaces;
+        self.update_networks_of(interfaces)?;
+        let addresses = interfaces.iter().map(|interface| interface.address.address);
+        self.executor.finish_flush(addresses)?;
         self.executor.perform(plan)?;
         if !record.endpoint.host_ports.is_empty() || self.has_link_rules(container) {
             self.data_path(record.scope)?.update_rules()?;
@@ -198,6 +201,7 @@ impl Actor {
         plan: &NetworkPlan,
     ) -> Result<(), NetworkError> {
         self.update_networks_of(std::slice::from_ref(interface))?;
+        self.executor.finish_flush([interface.address.address])?;
         self.executor.perform(plan)?;
         self.data_path(scope)?.update_rules()?;
         self.update_swarm_fast_path()

@@ -49,6 +49,8 @@ type SharedWork = Arc<Mutex<PendingWork>>;
 struct PendingWork {
     /// Removed addresses, whose connections must be flushed.
     addresses: BTreeSet<IpAddr>,
+    /// The addresses that the running sweep has taken, and has not flushed yet.
+    being_flushed: BTreeSet<IpAddr>,
     /// Virtual IPs that just gained their first backends.
     newly_backed: BTreeSet<IpAddr>,
     /// UDP ports of the host that were just published.
@@ -166,6 +168,12 @@ impl Reaper {
         }
     }
 
+    /// Returns whether a flush of the connections to this address is scheduled or running.
+    pub(crate) fn will_flush(&self, address: IpAddr) -> bool {
+        let pending = lock(&self.pending);
+        pending.addresses.contains(&address) || pending.being_flushed.contains(&address)
+    }
+
     /// Waits until all work scheduled so far is done.
     pub(crate) fn wait(&self) -> io::Result<()> {
         let (done, waiting) = sync_channel(1);
@@ -182,7 +190,10 @@ impl ReaperThread {
 
     /// Does the pending work, if there is any, and then sets `next_sweep_at` to the end of the pause that follows.
     fn sweep(&mut self, next_sweep_at: &mut Instant) {
-        let pending = std::mem::take(&mut *lock(&self.pending));
+        let mut shared = lock(&self.pending);
+        let pending = std::mem::take(&mut *shared);
+        shared.being_flushed.clone_from(&pending.addresses);
+        drop(shared);
         if pending.is_empty() {
             return;
         }
@@ -198,6 +209,7 @@ impl ReaperThread {
         }
         if !pending.addresses.is_empty() {
             self.flush_connections(&pending);
+            lock(&self.pending).being_flushed.clear();
         }
         // Only eBPF chooses the backend when a socket connects, so without its map no socket is left waiting.
         if !pending.newly_backed.is_empty() && lock(&self.maps).vips.is_some() {

@@ -69,7 +69,7 @@ impl<'a> Node<'a> {
 }
 
 #[track_caller]
-fn until(condition: impl Fn() -> bool) {
+pub(super) fn until(condition: impl Fn() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !condition() {
         assert!(Instant::now() < deadline, "timed out");

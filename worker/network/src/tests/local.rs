@@ -1,12 +1,15 @@
 //! Tests host-local bridges: isolation, published ports, connect and disconnect, and restarts.
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
+use std::time::Instant;
 
 use shoal_proto::model::{Cidr, Id, NetworkId, PortProtocol};
 
 use super::fabric::{Fabric, TestHost, connect, serve, within};
+use super::floating::until;
+use crate::limits::CONNTRACK_FLUSH_INTERVAL_MIN;
 use crate::{
     Attachment, AttachmentNetwork, Endpoint, EndpointRequest, HostPort, LocalMedium, LocalNetwork, NetworkError,
     Networks,
@@ -246,6 +249,47 @@ async fn default_drop_firewall_does_not_block_local_networks() {
         std::net::TcpStream::connect_timeout(&external, SHORT_TIMEOUT).unwrap()
     });
     assert_eq!(listener.accept().unwrap().1.ip(), host.address());
+    networks.teardown().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_flush_of_a_removed_address_spares_the_connections_of_its_next_owner() {
+    let fabric = Fabric::new(2);
+    let host = &fabric.hosts[0];
+    let other = &fabric.hosts[1];
+    let networks = start(host);
+    networks.ensure_local(local(1)).await.unwrap();
+    let earlier = request("earlier", vec![on(1)], vec![]);
+    networks.create_endpoint(earlier).await.unwrap();
+    let first = request("first", vec![on(1)], vec![port(None, 8080)]);
+    let first = networks.create_endpoint(first).await.unwrap();
+    // The flush for the earlier container delays the next one.
+    networks.remove_endpoint("earlier").await.unwrap();
+    networks.remove_endpoint("first").await.unwrap();
+
+    let mut attachment = on(1);
+    attachment.address = Some(first.addresses[0].1);
+    let successor = request("successor", vec![attachment], vec![port(None, 8080)]);
+    let successor = networks.create_endpoint(successor).await.unwrap();
+    let listener = within(&successor.netns_path, || {
+        std::net::TcpListener::bind("0.0.0.0:80").unwrap()
+    });
+    let published = SocketAddr::from((host.address(), 8080));
+    let client = within(&other.namespace, || {
+        std::net::TcpStream::connect_timeout(&published, SHORT_TIMEOUT).unwrap()
+    });
+    let (server, _) = listener.accept().unwrap();
+
+    // Only the server sends, because a packet from the client would create the translation again.
+    client.set_read_timeout(Some(SHORT_TIMEOUT)).unwrap();
+    let flush_is_due_at = Instant::now() + CONNTRACK_FLUSH_INTERVAL_MIN * 2;
+    until(|| {
+        (&server).write_all(b"news").unwrap();
+        let mut received = [0; 4];
+        (&client).read_exact(&mut received).unwrap();
+        assert_eq!(&received, b"news");
+        Instant::now() > flush_is_due_at
+    });
     networks.teardown().await.unwrap();
 }
 
