@@ -149,7 +149,7 @@ fn last_error(records: &[LogRecord]) -> Option<LoggedError> {
         .take(LOGGED_ERROR_LAST_LINES)
         .filter_map(|record| recognize(&String::from_utf8_lossy(&record.line)))
         .collect();
-    // The other vague errors say no more than the advice for any exit.
+    // Of the vague errors, only a failed query has a remedy beyond the general advice.
     let precise = errors.iter().find(|error| !error.is_vague());
     precise
         .or_else(|| errors.iter().find(|error| **error == LoggedError::QueryError))

@@ -174,7 +174,7 @@ pub(crate) const WAIT_CHAIN_MAX: usize = 3;
 /// own problem.
 pub(crate) const OBSERVED_SERVICES_MAX: usize = 50;
 
-/// The servers and backends of one failing site among those. A small project has no more services.
+/// How many servers and backends are observed for one failing site. That covers a small project.
 pub(crate) const OBSERVED_BACKENDS_MAX: usize = 8;
 /// The side effects of a rollback that an alert names, so that it stays readable on a phone. The rollback warns of all.
 pub(crate) const SIDE_EFFECTS_NAMED_MAX: usize = 3;
