@@ -1,5 +1,5 @@
-//! Remembers how the paths of a route answer forms and scripts, to distinguish a request that hangs from a long poll,
-//! and a fault from a client's mistake. It keeps only hashes of the paths.
+//! Remembers how the paths of a route answer, to distinguish a request that hangs from a long poll, and a fault from
+//! a client's mistake. It keeps only hashes of the paths.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -80,6 +80,8 @@ pub(crate) struct Counters {
     latest: Mutex<VecDeque<(Instant, bool)>>,
     /// It stays empty in a task's counters.
     known_paths: Mutex<KnownPaths>,
+    /// The same for the pages that browsers load. They are kept apart, so that they displace no form.
+    known_pages: Mutex<KnownPaths>,
     pub(crate) failures: Mutex<Failures>,
 }
 
@@ -252,12 +254,19 @@ impl Record {
         lock(&route.known_paths).add_abandoned(PathId::new(&self.method, &self.url), self.start)
     }
 
-    /// Records a task's answer to a form or a script.
+    /// Records a task's answer to a page, a form or a script.
     fn add_answer_of_path(&self, status: StatusCode, time: Duration) {
         let Some(route) = &self.route else { return };
+        let paths = if self.patience == Patience::AsBefore || !self.method.is_safe() {
+            &route.known_paths
+        } else if self.patience == Patience::Short {
+            &route.known_pages
+        } else {
+            return;
+        };
         let id = PathId::new(&self.method, &self.url);
         let now = self.start + time;
-        let mut paths = lock(&route.known_paths);
+        let mut paths = lock(paths);
         paths.add_answer(id, time, now);
         // A path with an ID may name something that was deleted. Lost pages have their own rule.
         if status == StatusCode::NOT_FOUND && !writes_to_fixed_path(&self.method, &self.url, &route.name) {
@@ -304,7 +313,7 @@ impl Record {
                 counters.add_recent(self.start + time, status.is_server_error());
             }
         }
-        if is_answer_of_task && (self.patience == Patience::AsBefore || !self.method.is_safe()) {
+        if is_answer_of_task {
             self.add_answer_of_path(status, time);
         }
         if is_answer_of_task
@@ -409,31 +418,40 @@ mod tests {
     }
 
     #[test]
-    fn a_form_that_begins_to_refuse_everyone_fails() {
-        let route = Counters::new("web", "https://a.test".to_owned());
-        let post = |client: u8, status: StatusCode| {
-            let record = Record {
-                start: Instant::now(),
-                client: IpAddr::from([192, 0, 2, client]),
-                method: Method::POST,
-                url: "https://a.test/order".to_owned(),
-                page: None,
-                is_own_script: false,
-                patience: Patience::Short,
-                route: Some(route.clone()),
-                task: Some(Counters::new("web", "task".to_owned())),
-                failed: Vec::new(),
-            };
-            record.count(status, Duration::ZERO);
-        };
-        for status in [StatusCode::SEE_OTHER, StatusCode::FORBIDDEN] {
-            for client in 1..=27 {
-                post(client, status);
+    fn a_form_or_a_page_that_begins_to_refuse_everyone_fails() {
+        for (method, refusal, expected) in [
+            (Method::POST, StatusCode::FORBIDDEN, Some("POST /order")),
+            (Method::GET, StatusCode::FORBIDDEN, Some("GET /order")),
+            (Method::GET, StatusCode::UNAUTHORIZED, Some("GET /order")),
+            // Lost pages have their own rule.
+            (Method::GET, StatusCode::NOT_FOUND, None),
+        ] {
+            let route = Counters::new("web", "https://a.test".to_owned());
+            for status in [StatusCode::SEE_OTHER, refusal] {
+                for client in 1..=27 {
+                    let record = Record {
+                        start: Instant::now(),
+                        client: IpAddr::from([192, 0, 2, client]),
+                        method: method.clone(),
+                        url: "https://a.test/order".to_owned(),
+                        page: None,
+                        is_own_script: false,
+                        patience: Patience::Short,
+                        route: Some(route.clone()),
+                        task: Some(Counters::new("web", "task".to_owned())),
+                        failed: Vec::new(),
+                    };
+                    record.count(status, Duration::ZERO);
+                }
             }
+            let traffic = route.read().unwrap();
+            assert_eq!(
+                traffic.refused,
+                if expected.is_some() { 8 } else { 0 },
+                "{method} {refusal}"
+            );
+            assert_eq!(traffic.failures.requests.first().map(String::as_str), expected);
         }
-        let traffic = route.read().unwrap();
-        assert_eq!(traffic.refused, 8);
-        assert_eq!(Vec::from_iter(traffic.failures.requests), ["POST /order"]);
     }
 
     #[test]

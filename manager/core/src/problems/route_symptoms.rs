@@ -266,7 +266,8 @@ fn for_refusals(service: &Service, status: u16) -> (String, String) {
         TOO_LARGE => "Raise its limit for a request's body, such as client_max_body_size in nginx.".to_owned(),
         UNAUTHORIZED | FORBIDDEN | EXPIRED_PAGE => format!(
             "Check its key for sessions and tokens, its trusted origins for CSRF, its session store and its node's \
-             clock. Several replicas need the same key and store, or the label {ROUTE_STICKY}."
+             clock. Several replicas need the same key and store, or the label {ROUTE_STICKY}. If a web server refuses a \
+             public page, remove the deny rule or the password that covers it, or make its files readable again."
         ),
         _ => "Check whether its validation, the data that it checks against, or the site's forms and scripts have changed."
             .to_owned(),
