@@ -6,6 +6,7 @@ use shoal_proto::model::{Mount, SecretOrConfigRef, ServiceSpec};
 use shoal_syntax::human::byte_size;
 use shoal_syntax::label::{DEVICES, ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE, SCHEDULE, SHM_SIZE};
 
+use super::task_fixes::is_safe_to_paste;
 use crate::limits::CHANGES_NAMED_MAX;
 use crate::named_hosts::{has_only_internal_networks, networks};
 use crate::releases::replaced_volumes::replaced_volumes;
@@ -87,7 +88,7 @@ pub(super) fn short_image(spec: &ServiceSpec) -> &str {
     spec.task.container.image.split('@').next().unwrap_or_default()
 }
 
-/// Lists what differs. Only the values of images, limits and replicas are quoted, because any other may be a secret.
+/// Lists what differs. Only images, limits, replicas and constraints are quoted, because other values may be secrets.
 pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     let mut differences = Vec::new();
     type Value = fn(&ServiceSpec) -> String;
@@ -110,6 +111,7 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     let environment = changed_environment(&old.env, &new.env);
     let secrets = changed_secrets(&old.secrets_and_configs, &new.secrets_and_configs);
     let mounts = changed_mounts(&old.mounts, &new.mounts);
+    let placement = changed_placement(&before.task.placement.constraints, &after.task.placement.constraints);
     let shown_by_name = [
         (
             "image digest",
@@ -120,7 +122,7 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
         (mounts.as_str(), old.mounts != new.mounts),
         (secrets.as_str(), old.secrets_and_configs != new.secrets_and_configs),
         ("health check", old.health_check != new.health_check),
-        ("placement", has_other_placement(before, after)),
+        (placement.as_str(), has_other_placement(before, after)),
         ("ports", before.endpoint != after.endpoint),
         ("user", old.user != new.user),
         ("groups", old.groups != new.groups),
@@ -229,6 +231,19 @@ fn changed_mounts(old: &[Mount], new: &[Mount]) -> String {
     with_details("mounts", targets.into_iter().collect())
 }
 
+/// A constraint shows where the release has moved the tasks.
+fn changed_placement(old: &[String], new: &[String]) -> String {
+    let added = only_in(new, old).map(|constraint| ("added", constraint));
+    let removed = only_in(old, new).map(|constraint| ("removed", constraint));
+    let mut parts = Vec::new();
+    for (verb, constraint) in added.chain(removed) {
+        if is_safe_to_paste(&constraint.replace("!=", "=")) {
+            parts.push(format!("{verb} {constraint}"));
+        }
+    }
+    with_details("placement", parts)
+}
+
 fn only_in<'a, T: PartialEq>(items: &'a [T], others: &'a [T]) -> impl Iterator<Item = &'a T> {
     items.iter().filter(|item| !others.contains(item))
 }
@@ -280,6 +295,17 @@ mod tests {
         ] {
             assert_eq!(changed_environment(&list(old), &list(new)), expected);
         }
+    }
+
+    #[test]
+    fn a_move_is_named_by_its_constraints() {
+        let old = ["node.hostname==a".to_owned(), "node.role==worker".to_owned()];
+        let new = ["node.hostname!=a".to_owned(), "node.role==worker".to_owned()];
+        assert_eq!(
+            changed_placement(&old, &new),
+            "placement [added node.hostname!=a, removed node.hostname==a]"
+        );
+        assert_eq!(changed_placement(&[], &["node.labels.a==`b`".to_owned()]), "placement");
     }
 
     fn secret(id: u128, name: &str, path: &str, mode: u32) -> SecretOrConfigRef {
