@@ -93,8 +93,9 @@ const FOR_PARSE_ERROR: &str = "find where the data comes from: a server that it 
 const FOR_ENCODING: &str = "find the file, the value or the server's answer that it reads, and convert it or have its \
     sender do so; the byte 0x8b at position 1 means gzip, which the program must decompress; otherwise make the \
     program and its database's client_encoding use UTF-8, as with LANG=C.UTF-8";
-const FOR_EXCEPTION: &str = "find the failing line and its value in the log; if the code has not changed, correct the \
-    variable, row, key or file that has that value, or adapt the code if an API has changed its answer";
+pub(crate) const FOR_EXCEPTION: &str = "find the failing line and its value in the log; if the code has not changed, \
+    correct the variable, row, key or file that has that value, or adapt the code if its input or an API's answer has a \
+    new format";
 const FOR_REVOCATION_LIST: &str =
     "get the current list from that CA, put it in the config, secret or file that the program reads, and deploy it";
 const FOR_TLS_HANDSHAKE: &str = "check that the program calls the server's port for TLS, that the server still uses \

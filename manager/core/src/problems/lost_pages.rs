@@ -11,12 +11,10 @@ use super::rate_limits::highest_share;
 use super::rollbacks::{release_before_errors, undo_creation};
 use super::route_causes::change_nearby;
 use super::route_start::failing_since;
-use super::route_symptoms::mounted_files;
+use super::route_symptoms::{NOT_FOUND, mounted_files};
 use crate::limits::{ERROR_RATE_LINGERS, ROUTE_DOWN_PERCENT, ROUTE_RELEASE_SUSPECTED};
 use crate::names::{node_name, utc};
 use crate::store::Tables;
-
-const NOT_FOUND: u16 = 404;
 
 /// `has_probe` says that a probe of the route succeeds.
 pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_probe: bool) {

@@ -29,7 +29,7 @@ const PROBE_SLOW_SECONDS_MAX: u64 = 300;
 
 const UNAUTHORIZED: u16 = 401;
 const FORBIDDEN: u16 = 403;
-const NOT_FOUND: u16 = 404;
+pub(super) const NOT_FOUND: u16 = 404;
 const METHOD_NOT_ALLOWED: u16 = 405;
 const TOO_LARGE: u16 = 413;
 /// Laravel's status for a wrong CSRF token.

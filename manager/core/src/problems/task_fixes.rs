@@ -23,9 +23,6 @@ use crate::reconcile::scheduler::evaluate_filters;
 use crate::store::mounts::{data_paths, writes_local_data};
 use crate::store::{Slot, Tables};
 
-const CORRECT_INPUT: &str = "If the code has not changed, correct the variable, row, key or file on which it fails, or \
-    adapt the code if the format of its input has changed.";
-
 /// Nodes report the times of such commands only while a site fails. A day covers the interval of most jobs.
 pub(super) const SEE_USER_COMMANDS: &str =
     "If someone has changed data or settings by hand, `shoal audit --action exec --since 24h` may show the command.";
@@ -218,7 +215,7 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
         );
     }
     if !was_stopped_by_worker(task) {
-        return format!("{logs} {CORRECT_INPUT}");
+        return format!("{logs} {}", sentence(logged_errors::FOR_EXCEPTION));
     }
     // A container that could not be started has no logs. It has Docker's code for that, or none.
     if task.status.exit.is_none_or(|exit| exit.code == 128) {
