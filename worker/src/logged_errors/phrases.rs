@@ -296,6 +296,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "fatal:  could not load pg_hba.conf",
             "[emerg] * directive ",
             "[emerg] *unexpected end of file",
+            "rewrite or internal redirection cycle",
         ],
     ),
     (
@@ -666,7 +667,17 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "redis.exceptions.responseerror",
         ],
     ),
-    (LoggedError::Exception, &["panic: runtime error", "panic serving "]),
+    (
+        LoggedError::Exception,
+        &[
+            "panic: runtime error",
+            "panic serving ",
+            "' *panicked at ",
+            "php fatal error: ",
+            "php parse error: ",
+            "nomethoderror",
+        ],
+    ),
 ];
 
 /// Prefixes of the source lines in a stack trace. Such a line names an exception class, not the actual error.
@@ -857,6 +868,26 @@ mod tests {
     fn a_vague_phrase_yields_to_a_precise_one() {
         for (line, error) in [
             ("HTTPError: HTTP Error 410: Gone", Some(LoggedError::ApiRefusal)),
+            (
+                "PHP Fatal error:  Allowed memory size of 8 bytes exhausted",
+                Some(LoggedError::HeapFull),
+            ),
+            (
+                "PHP Parse error:  syntax error, unexpected end of file",
+                Some(LoggedError::Exception),
+            ),
+            (
+                "NoMethodError (undefined method 'name' for nil):",
+                Some(LoggedError::Exception),
+            ),
+            (
+                "thread 'main' (7) panicked at src/main.rs:4:5:",
+                Some(LoggedError::Exception),
+            ),
+            (
+                "[error] 7#7: *2 rewrite or internal redirection cycle",
+                Some(LoggedError::Configuration),
+            ),
             ("HTTPError: HTTP Error 429: Slow down", Some(LoggedError::ApiQuota)),
             (
                 "HTTP Error 302: The HTTP server returned a redirect error that would lead to an infinite loop.",
