@@ -23,6 +23,23 @@ const SERVERS: [&str; 2] = ["redis-server", "valkey-server"];
 /// The entry point of the official images, which passes options on to the server.
 const OFFICIAL_SCRIPT: &str = "docker-entrypoint.sh";
 
+/// Standard programs that only start the command in their arguments.
+const LAUNCHERS: [&str; 13] = [
+    "sh",
+    "bash",
+    "exec",
+    "env",
+    "nice",
+    "ionice",
+    "nohup",
+    "taskset",
+    "gosu",
+    "su-exec",
+    "setpriv",
+    "tini",
+    "dumb-init",
+];
+
 /// Returns the host's path of the data directory, if the command certainly turns the append-only file on there.
 pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<PathBuf> {
     // A shell gets the whole command as one argument.
@@ -51,14 +68,16 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
     mount.writable.then_some(path)
 }
 
-/// Returns whether the options go to an unknown program, or through an unknown script. Either may convert the snapshot.
+/// Returns whether the options go to or through an unknown program or script, which may convert the snapshot.
 fn has_own_launcher(words: &[&str]) -> bool {
     let is_option = |word: &str| word.starts_with("--") && word != "--";
     let before_options = words.iter().take_while(|word| !is_option(word));
     let programs: Vec<&str> = before_options.filter_map(|word| word.rsplit('/').next()).collect();
     let is_own_script = |name: &&str| *name != OFFICIAL_SCRIPT && has_extension(name, "sh");
     let starts_server = |name: &&str| *name == OFFICIAL_SCRIPT || SERVERS.contains(name);
-    programs.iter().any(is_own_script) || !programs.last().is_none_or(starts_server)
+    let first = programs.iter().find(|name| **name != OFFICIAL_SCRIPT);
+    let is_standard = first.is_none_or(|name| SERVERS.contains(name) || LAUNCHERS.contains(name));
+    !is_standard || programs.iter().any(is_own_script) || !programs.last().is_none_or(starts_server)
 }
 
 fn has_extension(path: &str, extension: &str) -> bool {
@@ -105,6 +124,8 @@ mod tests {
             ("/convert-and-start.sh|redis-server|--appendonly|yes", None),
             ("/usr/local/bin/docker-entrypoint.sh|--appendonly|yes", Some("/volume")),
             ("/start|--appendonly|yes", None),
+            ("/convert|redis-server|--appendonly|yes", None),
+            ("docker-entrypoint.sh|redis-server|--appendonly|yes", Some("/volume")),
             ("gosu|redis|nice|redis-server|--appendonly|yes", Some("/volume")),
             ("redis-server", None),
         ] {
