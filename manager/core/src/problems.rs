@@ -21,6 +21,7 @@ mod excuses;
 mod expired_secrets;
 mod full_networks;
 mod intact_copies;
+mod last_failure;
 mod lost_hosts;
 mod lost_pages;
 mod lost_protection;

@@ -16,15 +16,14 @@ use shoal_proto::model::{
 use shoal_syntax::human::counted;
 use shoal_syntax::label::SCHEDULE_CONCURRENCY;
 
-use super::check::{
-    AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, family, sentence, service_subject,
-};
+use super::check::{AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, family, service_subject};
 use super::data::{for_faulty_volume, shares_with_other_stack};
 use super::dependencies::{Dependencies, names_host, removed_dependency, without_tasks};
 use super::error_remedies::remedy_in;
+use super::last_failure::{LastFailure, is_routed};
 use super::other_changes::change_before;
 use super::route_causes::absent_external;
-use super::slots::{Blocked, Slots, describe_failure, describe_final_exit, lacks_command, may_quote_environment};
+use super::slots::{Blocked, Slots, describe_failure, lacks_command, may_quote_environment};
 use super::undo::service_rollback;
 use super::workloads::{OomKill, REPORTED, Target, is_recent};
 use super::{
@@ -42,9 +41,7 @@ use crate::predicates::{
 };
 use crate::reconcile::job;
 use crate::reconcile::readiness::has_closed_route;
-use crate::reconcile::restart_policy::is_finished;
-use crate::store::{Slot, Tables};
-use crate::volumes::advice::for_failing_slot;
+use crate::store::Tables;
 use crate::volumes::backed_up::switch_of;
 
 /// Returns the end of a scheduled job's last finished run, if its history has one.
@@ -260,15 +257,6 @@ fn last_recovery(tables: &Tables, service: &Service) -> Option<Timestamp> {
     ends.filter(|at| open_since.is_none_or(|since| *at < since)).max()
 }
 
-/// Returns whether a route sends requests to the service's tasks, and its host is not paused.
-fn is_routed(tables: &Tables, service: &Service) -> bool {
-    let mut routes = tables
-        .route_spec(service.id)
-        .into_iter()
-        .flat_map(|spec| spec.to_tasks());
-    routes.any(|route| tables.host_pause(&route.host).is_none())
-}
-
 /// Makes a finding the effect of a node's loss. A service that is down stands alone while that node is excused.
 fn relate_to_loss(tables: &Tables, finding: &mut Finding, loss: Option<Key>) {
     let departed = loss.as_ref().and_then(|loss| nodes::departed(tables, loss));
@@ -345,6 +333,14 @@ struct AvailabilityRules<'a> {
 }
 
 impl AvailabilityRules<'_> {
+    fn last_failure(&self) -> LastFailure<'_> {
+        LastFailure {
+            service: self.service,
+            slots: &self.slots,
+            dependencies: &self.dependencies,
+        }
+    }
+
     fn run_rules(&self, check: &mut Check<'_>) {
         // The end of a maintenance or of a host's pause can make this an outage.
         check.depends_on_time |= self.is_down() && check.tables.route_spec(self.service.id).is_some();
@@ -362,10 +358,15 @@ impl AvailabilityRules<'_> {
             let cause = format!(
                 "There were {} in a short time. {}",
                 counted(self.slots.exits, unit),
-                self.describe_last_failure(check.tables)
+                self.last_failure().describe(check.tables)
             );
             let is_calm = check.now.since(self.slots.last_exit) >= BACKOFF_RESET_AFTER;
-            let finding = check.add(Rule::CrashLoop, &title, &cause, &self.failure_advice(check.tables));
+            let finding = check.add(
+                Rule::CrashLoop,
+                &title,
+                &cause,
+                &self.last_failure().advice(check.tables),
+            );
             finding.is_over = is_calm && self.slots.has_steady_task && self.slots.blocked.is_empty();
             // `last_exit` is the present while a task waits for its restart, which would look like a new exit.
             let last_failure = self.slots.last_failed().map(|task| task.status.timestamp);
@@ -591,56 +592,6 @@ impl AvailabilityRules<'_> {
         }
     }
 
-    /// Returns the fix for the last failed task.
-    fn failure_advice(&self, tables: &Tables) -> String {
-        let spec = &self.service.spec;
-        let Some(task) = self.slots.last_failed() else {
-            return logs_advice(self.name);
-        };
-        let mut advice = remedies::for_task(spec, task)
-            .map(|remedy| sentence(&remedy))
-            .or_else(|| task_fixes::on_node(tables, task))
-            .or_else(|| task_fixes::for_rejected(tables, spec, task))
-            .unwrap_or_else(|| self.exit_advice(tables, task));
-        if let Some(overlap) = task_fixes::for_overlap(tables, spec, task) {
-            advice = format!("{advice} {overlap}");
-        }
-        if self.is_final(tables, task) {
-            return task_fixes::with_restart(spec, task, &advice);
-        }
-        // Jobs and paused updates have their own ways to go on.
-        let is_paused = matches!(
-            update_state(self.service),
-            Some(UpdateState::Paused | UpdateState::RollbackPaused)
-        );
-        if spec.mode.is_job() || (is_paused && !rollbacks::was_only_restarted(self.service)) {
-            return advice;
-        }
-        task_fixes::with_end_of_backoff(spec, &advice)
-    }
-
-    /// Returns whether the task should keep running, but its restart policy does not replace it.
-    fn is_final(&self, tables: &Tables, task: &Task) -> bool {
-        let slot = tables.slot_tasks((self.service.id, Slot::of(task)));
-        let is_newest = slot.last().is_some_and(|newest| newest.id == task.id);
-        is_newest && !self.service.spec.mode.is_job() && is_finished(self.service, &slot)
-    }
-
-    /// Returns the fix for a task whose container has exited or could not be started.
-    fn exit_advice(&self, tables: &Tables, task: &Task) -> String {
-        let service = self.service;
-        let servers = self.dependencies.servers_of(service);
-        let mut advice = task_fixes::for_failed(tables, &service.spec, task, &servers);
-        if is_routed(tables, service) && task.status.exit.is_some() && last_logged_error(task).is_none() {
-            advice = format!("{advice} {}", task_fixes::for_fatal_request(self.name));
-        }
-        let further = [remedies::more_processes(&service.spec), for_failing_slot(tables, task)];
-        for remedy in further.into_iter().flatten() {
-            advice = format!("{advice} {}", sentence(&remedy));
-        }
-        advice
-    }
-
     /// Returns whether the service is in a crash loop. At least one slot must have exited repeatedly: several tasks
     /// that each exit once, as when their database restarts, are not a loop.
     fn is_looping(&self, check: &Check<'_>) -> bool {
@@ -672,18 +623,6 @@ impl AvailabilityRules<'_> {
         } else {
             Severity::Critical
         }
-    }
-
-    /// Describes the last failed task, or returns an empty string if there is none.
-    fn describe_last_failure(&self, tables: &Tables) -> String {
-        let Some(task) = self.slots.last_failed() else {
-            return String::new();
-        };
-        let failure = describe_failure(tables, task);
-        if self.is_final(tables, task) {
-            return format!("{failure} {}", describe_final_exit(task));
-        }
-        failure
     }
 
     /// Reports kills for lack of memory, and returns whether it added a finding. It uses two sources: a task's status
@@ -757,7 +696,7 @@ impl AvailabilityRules<'_> {
             ),
             Some(RunOutcome::Failed) => (
                 format!("The last run of job {name} failed"),
-                self.describe_last_failure(check.tables),
+                self.last_failure().describe(check.tables),
             ),
             Some(RunOutcome::Replaced) => (
                 format!("The last run of job {name} did not finish"),
@@ -765,7 +704,7 @@ impl AvailabilityRules<'_> {
             ),
             _ if tasks.any(|task| is_retrying(task)) => (
                 format!("The tasks of job {name} keep failing"),
-                self.describe_last_failure(check.tables),
+                self.last_failure().describe(check.tables),
             ),
             // A run in progress does not hide the previous failure.
             None if service.active_iterations().next().is_some() => {
@@ -787,7 +726,7 @@ impl AvailabilityRules<'_> {
                 task_fixes::logs_command(name)
             )
         } else {
-            self.failure_advice(check.tables)
+            self.last_failure().advice(check.tables)
         };
         if outcome == Some(RunOutcome::Failed) && !precedes_update && has_completed_task(check.tables, service) {
             cause += " An earlier task succeeded with the same image and settings.";
@@ -967,8 +906,8 @@ impl AvailabilityRules<'_> {
             )
         } else if explanation.stage != Stage::Placement && !self.slots.failed.is_empty() {
             (
-                self.describe_last_failure(check.tables),
-                self.failure_advice(check.tables),
+                self.last_failure().describe(check.tables),
+                self.last_failure().advice(check.tables),
             )
         } else {
             ("A task is waiting to start.".to_owned(), details)
@@ -991,8 +930,8 @@ impl AvailabilityRules<'_> {
         let status = self.service.update_status.as_ref();
         let cause = status
             .and_then(|status| releases::describe_closed_port(&status.message))
-            .unwrap_or_else(|| format!("New tasks failed. {}", self.describe_last_failure(check.tables)));
-        let advice = self.failure_advice(check.tables);
+            .unwrap_or_else(|| format!("New tasks failed. {}", self.last_failure().describe(check.tables)));
+        let advice = self.last_failure().advice(check.tables);
         let fix = if update_state(self.service) == Some(UpdateState::Paused) {
             let rollback = match rollbacks::suspected_release(check.tables, self.service, check.now) {
                 Some(suspicion) => suspicion.fix,
@@ -1079,8 +1018,4 @@ fn describe_earlier_failure(tables: &Tables, job: &Service) -> String {
 
 fn rerun_advice(name: &str) -> String {
     format!("`shoal service update --force {name}` runs the job again.")
-}
-
-fn logs_advice(name: &str) -> String {
-    format!("Run `shoal service ps --no-trunc {name}` and `shoal service logs {name}`.")
 }

@@ -1,0 +1,97 @@
+//! Describes a service's last failed task, and chooses its fix among those of `task_fixes`.
+
+use shoal_proto::model::{Service, Task, UpdateState};
+
+use super::check::sentence;
+use super::dependencies::Dependencies;
+use super::slots::{Slots, describe_failure, describe_final_exit};
+use super::{rollbacks, task_fixes};
+use crate::explain::remedies;
+use crate::predicates::{last_logged_error, update_state};
+use crate::reconcile::restart_policy::is_finished;
+use crate::store::{Slot, Tables};
+use crate::volumes::advice::for_failing_slot;
+
+#[derive(Clone, Copy)]
+pub(super) struct LastFailure<'a> {
+    pub(super) service: &'a Service,
+    pub(super) slots: &'a Slots<'a>,
+    pub(super) dependencies: &'a Dependencies<'a>,
+}
+
+impl LastFailure<'_> {
+    /// Describes the last failed task, or returns an empty string if there is none.
+    pub(super) fn describe(&self, tables: &Tables) -> String {
+        let Some(task) = self.slots.last_failed() else {
+            return String::new();
+        };
+        let failure = describe_failure(tables, task);
+        if self.is_final(tables, task) {
+            return format!("{failure} {}", describe_final_exit(task));
+        }
+        failure
+    }
+
+    /// Returns the fix for the last failed task.
+    pub(super) fn advice(&self, tables: &Tables) -> String {
+        let spec = &self.service.spec;
+        let Some(task) = self.slots.last_failed() else {
+            return logs_advice(&spec.name);
+        };
+        let mut advice = remedies::for_task(spec, task)
+            .map(|remedy| sentence(&remedy))
+            .or_else(|| task_fixes::on_node(tables, task))
+            .or_else(|| task_fixes::for_rejected(tables, spec, task))
+            .unwrap_or_else(|| self.exit_advice(tables, task));
+        if let Some(overlap) = task_fixes::for_overlap(tables, spec, task) {
+            advice = format!("{advice} {overlap}");
+        }
+        if self.is_final(tables, task) {
+            return task_fixes::with_restart(spec, task, &advice);
+        }
+        // Jobs and paused updates have their own ways to go on.
+        let is_paused = matches!(
+            update_state(self.service),
+            Some(UpdateState::Paused | UpdateState::RollbackPaused)
+        );
+        if spec.mode.is_job() || (is_paused && !rollbacks::was_only_restarted(self.service)) {
+            return advice;
+        }
+        task_fixes::with_end_of_backoff(spec, &advice)
+    }
+
+    /// Returns whether the task should keep running, but its restart policy does not replace it.
+    fn is_final(&self, tables: &Tables, task: &Task) -> bool {
+        let slot = tables.slot_tasks((self.service.id, Slot::of(task)));
+        let is_newest = slot.last().is_some_and(|newest| newest.id == task.id);
+        is_newest && !self.service.spec.mode.is_job() && is_finished(self.service, &slot)
+    }
+
+    /// Returns the fix for a task whose container has exited or could not be started.
+    fn exit_advice(&self, tables: &Tables, task: &Task) -> String {
+        let service = self.service;
+        let servers = self.dependencies.servers_of(service);
+        let mut advice = task_fixes::for_failed(tables, &service.spec, task, &servers);
+        if is_routed(tables, service) && task.status.exit.is_some() && last_logged_error(task).is_none() {
+            advice = format!("{advice} {}", task_fixes::for_fatal_request(&service.spec.name));
+        }
+        let further = [remedies::more_processes(&service.spec), for_failing_slot(tables, task)];
+        for remedy in further.into_iter().flatten() {
+            advice = format!("{advice} {}", sentence(&remedy));
+        }
+        advice
+    }
+}
+
+/// Returns whether a route sends requests to the service's tasks, and its host is not paused.
+pub(super) fn is_routed(tables: &Tables, service: &Service) -> bool {
+    let mut routes = tables
+        .route_spec(service.id)
+        .into_iter()
+        .flat_map(|spec| spec.to_tasks());
+    routes.any(|route| tables.host_pause(&route.host).is_none())
+}
+
+fn logs_advice(name: &str) -> String {
+    format!("Run `shoal service ps --no-trunc {name}` and `shoal service logs {name}`.")
+}
