@@ -21,6 +21,7 @@ mod excuses;
 mod expired_secrets;
 mod full_networks;
 mod intact_copies;
+mod jobs;
 mod last_failure;
 mod lost_hosts;
 mod lost_pages;
@@ -61,7 +62,7 @@ mod wait_advice;
 mod waits;
 mod workloads;
 
-pub use services::last_run;
+pub use jobs::last_run;
 pub use slots::is_restarted;
 pub use swarm::without_leader;
 pub use views::stored_views;

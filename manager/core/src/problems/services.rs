@@ -10,11 +10,10 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    HealthReport, LoggedError, Node, NodeId, RevisionState, Rule, RunEnd, RunOutcome, Service, ServiceId, ServiceMode,
-    Severity, Stage, Task, TaskReason, TaskState, Timestamp, UpdateState, Workload,
+    HealthReport, LoggedError, Node, NodeId, RevisionState, Rule, Service, ServiceId, ServiceMode, Severity, Stage,
+    Task, TaskReason, TaskState, Timestamp, UpdateState, Workload,
 };
 use shoal_syntax::human::counted;
-use shoal_syntax::label::SCHEDULE_CONCURRENCY;
 
 use super::check::{AVAILABILITY, Check, Finding, Key, SharedCause, Subject, Suspect, family, service_subject};
 use super::data::{for_faulty_volume, shares_with_other_stack};
@@ -27,7 +26,7 @@ use super::slots::{Blocked, Slots, describe_failure, lacks_command, may_quote_en
 use super::undo::service_rollback;
 use super::workloads::{OomKill, REPORTED, Target, is_recent};
 use super::{
-    disks, excuses, full_networks, lost_hosts, nodes, releases, reverts, rollbacks, schedules, shared_causes,
+    disks, excuses, full_networks, jobs, lost_hosts, nodes, releases, reverts, rollbacks, schedules, shared_causes,
     task_fixes,
 };
 use crate::explain::{self, remedies};
@@ -39,22 +38,9 @@ use crate::names::display_name;
 use crate::predicates::{
     has_failed, is_current, is_live, is_lost, last_logged_error, update_state, waits_for_other_server,
 };
-use crate::reconcile::job;
 use crate::reconcile::readiness::has_closed_route;
 use crate::store::Tables;
 use crate::volumes::backed_up::switch_of;
-
-/// Returns the end of a scheduled job's last finished run, if its history has one.
-#[must_use]
-pub fn last_run(service: &Service) -> Option<RunEnd> {
-    service
-        .cron_state
-        .as_ref()?
-        .runs
-        .iter()
-        .filter_map(|run| run.end)
-        .max_by_key(|end| end.at)
-}
 
 /// Evaluates all rules for one service.
 pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
@@ -346,7 +332,7 @@ impl AvailabilityRules<'_> {
         check.depends_on_time |= self.is_down() && check.tables.route_spec(self.service.id).is_some();
         if self.service.spec.mode.is_job() {
             schedules::check_blocked(check, self.service);
-            self.check_job(check);
+            jobs::check(check, self.last_failure());
         } else if self.is_looping(check) {
             let never_started = self
                 .slots
@@ -426,8 +412,8 @@ impl AvailabilityRules<'_> {
         let own = reverts::reverted_image(tables, service, check.now)
             .or_else(|| rollbacks::suspected_release(tables, service, check.now));
         let has_worked = is_job
-            && (has_completed_task(tables, service)
-                || own.as_ref().is_some_and(|own| was_cleared(tables, service, own)));
+            && (jobs::has_completed_task(tables, service)
+                || own.as_ref().is_some_and(|own| jobs::was_cleared(tables, service, own)));
         if (own.is_some() && !has_worked) || has_kills {
             return own;
         }
@@ -666,95 +652,12 @@ impl AvailabilityRules<'_> {
             finding.shared = task.node.map(SharedCause::HostMemory);
         }
         if is_job && self.slots.last_failed().is_some_and(is_killed) {
-            finding.add_texts("That ended the job's task.", &rerun_advice(self.name));
+            finding.add_texts("That ended the job's task.", &jobs::rerun_advice(self.name));
         }
         if stays_dead || is_repeated {
             finding.problem.severity = self.loop_severity();
         }
         true
-    }
-
-    fn check_job(&self, check: &mut Check<'_>) {
-        let Self { service, name, .. } = *self;
-        let outcome = match (&service.cron_state, service.job_iteration) {
-            (None, Some(run)) => job::outcome(check.tables, service, run),
-            _ => last_run(service).map(|end| end.outcome),
-        };
-        let is_retrying = |task: &Task| {
-            // A retry that is rejected while it is prepared has ended long before its restart delay.
-            let is_in_open_run = service.active_iterations().any(|run| Some(run) == task.job_iteration);
-            let is_unfinished = !task.status.state.is_terminal() || (has_failed(task) && is_in_open_run);
-            is_live(task) && is_unfinished && task.failures > 1 && !self.slots.failed.is_empty()
-        };
-        let mut tasks = check.tables.service_tasks(service.id);
-        // `slots` has only the failures of the current spec.
-        let precedes_update = outcome == Some(RunOutcome::Failed) && self.slots.failed.is_empty();
-        let (title, mut cause) = match outcome {
-            Some(RunOutcome::Failed) if precedes_update => (
-                format!("The last run of job {name} failed"),
-                describe_earlier_failure(check.tables, service),
-            ),
-            Some(RunOutcome::Failed) => (
-                format!("The last run of job {name} failed"),
-                self.last_failure().describe(check.tables),
-            ),
-            Some(RunOutcome::Replaced) => (
-                format!("The last run of job {name} did not finish"),
-                "The next run replaced it.".to_owned(),
-            ),
-            _ if tasks.any(|task| is_retrying(task)) => (
-                format!("The tasks of job {name} keep failing"),
-                self.last_failure().describe(check.tables),
-            ),
-            // A run in progress does not hide the previous failure.
-            None if service.active_iterations().next().is_some() => {
-                check.unknown.push(Rule::JobFailed);
-                return;
-            }
-            None | Some(RunOutcome::Complete) => return,
-        };
-        let still_replaces = service
-            .spec
-            .labels
-            .get(SCHEDULE_CONCURRENCY)
-            .is_some_and(|policy| policy == "replace");
-        let mut fix = if outcome == Some(RunOutcome::Replaced) && still_replaces {
-            let keep = remedies::in_compose_file(&service.spec, "deploy.labels", "include that label");
-            format!(
-                "To let long runs finish, run `shoal service update --detach --label-add {SCHEDULE_CONCURRENCY}=forbid \
-                 {name}`{keep}. {} shows how far it got.",
-                task_fixes::logs_command(name)
-            )
-        } else {
-            self.last_failure().advice(check.tables)
-        };
-        if outcome == Some(RunOutcome::Failed) && !precedes_update && has_completed_task(check.tables, service) {
-            cause += " An earlier task succeeded with the same image and settings.";
-        }
-        if let Some((suspicion, cleanup)) = task_fixes::for_interrupted_run(&service.spec, &self.slots.failed) {
-            cause = format!("{cause} {suspicion}");
-            fix = format!("{fix} {cleanup}");
-        }
-        let has_scheduled_retry =
-            service.cron_state.is_some() && check.tables.service_tasks(service.id).any(|task| is_retrying(task));
-        if job::is_scaled_to_zero(&service.spec) {
-            let scale = remedies::one_replica(&service.spec);
-            fix = format!("{fix} It is scaled to 0, so before it can run again, {scale}.");
-        }
-        if has_scheduled_retry {
-            fix = format!("{fix} {}", schedules::retry_advice(name));
-        } else if !task_fixes::has_retry(&fix, name) {
-            fix = format!("{fix} {}", rerun_advice(name));
-        }
-        let since = self.slots.last_failed().map_or(check.now, |task| task.status.timestamp);
-        let finding = check.add(Rule::JobFailed, &title, &cause, &fix);
-        finding.is_over = precedes_update;
-        if precedes_update {
-            // The update may be the revert of a release that has failed because of this run.
-            let release = Suspect::possible(Subject::Service(service.id), Rule::ReleaseFailed);
-            finding.suspects.push(release);
-        }
-        finding.problem.since = since;
     }
 
     /// Reports the worst blocked task, or else the one that is slowest to start.
@@ -979,43 +882,4 @@ impl AvailabilityRules<'_> {
             check.add(Rule::UpdateStuck, &title, cause, &fix);
         }
     }
-}
-
-/// Returns whether a stored task of the job has succeeded with its present spec.
-fn has_completed_task(tables: &Tables, job: &Service) -> bool {
-    let mut tasks = tables.service_tasks(job.id);
-    tasks.any(|task| task.status.state == TaskState::Complete && *task.spec == job.spec.task)
-}
-
-/// Returns whether the job's open problem has not blamed this release. The run that succeeded after it may since have
-/// left the history.
-fn was_cleared(tables: &Tables, job: &Service, release: &rollbacks::Suspicion) -> bool {
-    let record = tables.newest_problem_record(&format!("{}:{}", Rule::JobFailed, job.id));
-    record.is_some_and(|record| {
-        let is_announced = record.end.is_none() && record.problem.caused_by.is_none();
-        let follows_release = !releases::has_release_since(tables, &job.spec.name, record.meta.created_at);
-        is_announced && follows_release && !record.problem.cause.contains(&release.cause)
-    })
-}
-
-/// Describes the job's last failed task, whatever its spec, or else the one that was stopped.
-fn describe_earlier_failure(tables: &Tables, job: &Service) -> String {
-    let failed = tables.service_tasks(job.id).filter(|task| has_failed(task));
-    match failed.max_by_key(|task| task.status.timestamp) {
-        Some(task) => format!(
-            "{} That was before the job's last update.",
-            describe_failure(tables, task)
-        ),
-        None if tables
-            .service_tasks(job.id)
-            .any(|task| task.status.state == TaskState::Shutdown) =>
-        {
-            "Its task was stopped before it had finished.".to_owned()
-        }
-        None => "Its task is no longer stored.".to_owned(),
-    }
-}
-
-fn rerun_advice(name: &str) -> String {
-    format!("`shoal service update --force {name}` runs the job again.")
 }
