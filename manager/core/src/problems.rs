@@ -56,6 +56,7 @@ mod task_fixes;
 mod task_tls;
 mod tracker;
 mod undo;
+mod updates;
 mod user_commands;
 mod views;
 mod wait_advice;

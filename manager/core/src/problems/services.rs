@@ -23,21 +23,17 @@ use super::last_failure::{LastFailure, is_routed};
 use super::other_changes::change_before;
 use super::route_causes::absent_external;
 use super::slots::{Blocked, Slots, describe_failure, lacks_command, may_quote_environment};
-use super::undo::service_rollback;
 use super::workloads::{OomKill, REPORTED, Target, is_recent};
 use super::{
     disks, excuses, full_networks, jobs, lost_hosts, nodes, releases, reverts, rollbacks, schedules, shared_causes,
-    task_fixes,
+    task_fixes, updates,
 };
 use crate::explain::{self, remedies};
 use crate::limits::{
-    BACKOFF_RESET_AFTER, CRASH_LOOP_EXITS, EXIT_RECENT, JOB_CAUSE_WAIT, SLOW_START, STUCK_START, STUCK_UPDATE,
-    UNHEALTHY_DELAY,
+    BACKOFF_RESET_AFTER, CRASH_LOOP_EXITS, EXIT_RECENT, JOB_CAUSE_WAIT, SLOW_START, STUCK_START, UNHEALTHY_DELAY,
 };
 use crate::names::display_name;
-use crate::predicates::{
-    has_failed, is_current, is_live, is_lost, last_logged_error, update_state, waits_for_other_server,
-};
+use crate::predicates::{has_failed, is_lost, last_logged_error, update_state, waits_for_other_server};
 use crate::reconcile::readiness::has_closed_route;
 use crate::store::Tables;
 use crate::volumes::backed_up::switch_of;
@@ -367,7 +363,7 @@ impl AvailabilityRules<'_> {
             self.check_tasks(check);
             self.check_no_task(check);
         }
-        self.check_pause(check);
+        updates::check_pause(check, self.last_failure());
         lost_hosts::check(check, self.service);
         releases::check_service(check, self.service);
         if check.availability().is_none() {
@@ -376,7 +372,7 @@ impl AvailabilityRules<'_> {
         if check.availability().is_none() && self.slots.has_quit && !self.service.skips_tasks() {
             self.report_quit(check);
         }
-        self.check_progress(check);
+        updates::check_progress(check, self.service);
     }
 
     /// Names the release, of this service or of one that it needs, after which its tasks fail or cannot start.
@@ -814,72 +810,6 @@ impl AvailabilityRules<'_> {
             )
         } else {
             ("A task is waiting to start.".to_owned(), details)
-        }
-    }
-
-    fn check_pause(&self, check: &mut Check<'_>) {
-        let name = self.name;
-        let kind = match update_state(self.service) {
-            Some(UpdateState::Paused) => "update",
-            Some(UpdateState::RollbackPaused) => "rollback",
-            _ => return,
-        };
-        // A restart has nothing to undo. Any task that still fails has a rule of its own.
-        let mut live = check.tables.service_tasks(self.service.id).filter(|task| is_live(task));
-        let has_replaced_all = live.all(|task| is_current(check.tables, self.service, task));
-        if has_replaced_all && rollbacks::was_only_restarted(self.service) {
-            return;
-        }
-        let status = self.service.update_status.as_ref();
-        let cause = status
-            .and_then(|status| releases::describe_closed_port(&status.message))
-            .unwrap_or_else(|| format!("New tasks failed. {}", self.last_failure().describe(check.tables)));
-        let advice = self.last_failure().advice(check.tables);
-        let fix = if update_state(self.service) == Some(UpdateState::Paused) {
-            let rollback = match rollbacks::suspected_release(check.tables, self.service, check.now) {
-                Some(suspicion) => suspicion.fix,
-                None => service_rollback(check.tables, self.service, "the update"),
-            };
-            // A release whose image could not be fetched has not run yet, so nothing speaks against it.
-            if self.slots.last_failed().is_some_and(remedies::could_not_get_image) {
-                format!("{advice} Or give up the release instead. {rollback}")
-            } else {
-                format!("{rollback} Or keep the release, and repair it instead. {advice}")
-            }
-        } else {
-            format!("{advice} `shoal service update {name}` resumes the rollback.")
-        };
-        check.add(
-            Rule::UpdatePaused,
-            &format!("The {kind} of service {name} is paused"),
-            &cause,
-            &fix,
-        );
-    }
-
-    /// Reports an update or a rollback that has stopped creating tasks.
-    fn check_progress(&self, check: &mut Check<'_>) {
-        let Self { service, name, .. } = *self;
-        let Some(status) = &service.update_status else { return };
-        if !service.is_changing_tasks() || service.is_held {
-            return;
-        }
-        check.depends_on_time = true;
-        let config = if status.state == UpdateState::Updating {
-            &service.spec.update
-        } else {
-            &service.spec.rollback
-        };
-        let created = check.tables.service_tasks(service.id).map(|task| task.meta.created_at);
-        let progressed_at = created.fold(status.started_at, Ord::max);
-        if check.now >= progressed_at + config.delay + config.monitor + STUCK_UPDATE {
-            let title = format!("The update or rollback of service {name} is stuck");
-            let cause = "It has created no task for 30 minutes.";
-            let mut fix = format!("Run `shoal explain {name}`.");
-            if status.state == UpdateState::Updating {
-                fix = format!("{} {fix}", service_rollback(check.tables, service, "the update"));
-            }
-            check.add(Rule::UpdateStuck, &title, cause, &fix);
         }
     }
 }
