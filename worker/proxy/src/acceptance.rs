@@ -10,16 +10,27 @@ use std::time::Instant;
 use hyper::StatusCode;
 
 use crate::limits::{
-    ACCEPTANCE_CREDIT_MAX, ACCEPTANCE_CREDIT_MIN, ACCEPTANCE_GAP_MAX, REFUSAL_COST, REFUSALS_MIN, REFUSED_CLIENTS_MIN,
+    ACCEPTANCE_CREDIT_MAX, ACCEPTANCE_CREDIT_MIN, ACCEPTANCE_GAP_MAX, PAGE_REFUSED_CLIENTS_MIN, PAGE_REFUSED_FOR,
+    REFUSAL_COST, REFUSALS_MIN, REFUSED_CLIENTS_MIN,
 };
 
 /// The statuses with which programs refuse a session, a token, a path or a body. Laravel has 419 for a CSRF token.
 const REFUSALS: [u16; 9] = [400, 401, 403, 404, 405, 413, 415, 419, 422];
 
+/// Who asks for a path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Audience {
+    /// People load it as a page. Unlike a script in a forgotten tab, they soon stop if it is only they who are refused.
+    Readers,
+    /// Forms and scripts send their requests to it.
+    Callers,
+}
+
 /// How one path has answered.
 #[derive(Debug)]
 pub(crate) struct Acceptance {
     answered_at: Instant,
+    accepted_at: Instant,
     /// It rises with each accepted request, and falls with the refusals between those.
     credit: u32,
     /// The refusals since the last success, and their first few clients.
@@ -31,6 +42,7 @@ impl Acceptance {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             answered_at: now,
+            accepted_at: now,
             credit: 0,
             refusals: 0,
             refused_clients: Vec::new(),
@@ -38,7 +50,7 @@ impl Acceptance {
     }
 
     /// Records a task's answer, and returns whether it is a refusal that counts as a failure.
-    pub(crate) fn observe(&mut self, status: StatusCode, client: IpAddr, now: Instant) -> bool {
+    pub(crate) fn observe(&mut self, status: StatusCode, client: IpAddr, audience: Audience, now: Instant) -> bool {
         let is_accepted = status.is_success() || status.is_redirection();
         if !is_accepted && !REFUSALS.contains(&status.as_u16()) {
             return false;
@@ -49,18 +61,28 @@ impl Acceptance {
         }
         self.answered_at = now;
         if is_accepted {
-            self.add_success();
+            self.add_success(now);
             return false;
         }
         self.refusals = self.refusals.saturating_add(1);
         if self.refused_clients.len() < REFUSED_CLIENTS_MIN && !self.refused_clients.contains(&client) {
             self.refused_clients.push(client);
         }
-        let refuses_many = self.refusals >= REFUSALS_MIN && self.refused_clients.len() == REFUSED_CLIENTS_MIN;
-        refuses_many && self.credit >= ACCEPTANCE_CREDIT_MIN
+        self.has_refused_many(audience, now) && self.credit >= ACCEPTANCE_CREDIT_MIN
     }
 
-    fn add_success(&mut self) {
+    fn has_refused_many(&self, audience: Audience, now: Instant) -> bool {
+        let is_lasting = now.duration_since(self.accepted_at) >= PAGE_REFUSED_FOR;
+        let clients_min = if audience == Audience::Readers && is_lasting {
+            PAGE_REFUSED_CLIENTS_MIN
+        } else {
+            REFUSED_CLIENTS_MIN
+        };
+        self.refusals >= REFUSALS_MIN && self.refused_clients.len() >= clients_min
+    }
+
+    fn add_success(&mut self, now: Instant) {
+        self.accepted_at = now;
         let left = self.credit.saturating_sub(self.refusals.saturating_mul(REFUSAL_COST));
         self.credit = (left + 1).min(ACCEPTANCE_CREDIT_MAX);
         self.refusals = 0;
@@ -76,7 +98,7 @@ mod tests {
 
     /// Takes a request every 10 seconds, and returns the number of failures. A dot is accepted, a letter is a client that
     /// is refused, and a space is a long pause.
-    fn failures(requests: &str) -> usize {
+    fn failures(requests: &str, audience: Audience) -> usize {
         let mut now = Instant::now();
         let mut acceptance = Acceptance::new(now);
         let mut count = 0;
@@ -90,7 +112,7 @@ mod tests {
                 b'.' => StatusCode::SEE_OTHER,
                 _ => StatusCode::FORBIDDEN,
             };
-            if acceptance.observe(status, IpAddr::from([192, 0, 2, request]), now) {
+            if acceptance.observe(status, IpAddr::from([192, 0, 2, request]), audience, now) {
                 count += 1;
             }
         }
@@ -112,7 +134,25 @@ mod tests {
             (". ".repeat(20) + "." + &everyone, 0, "the path is rarely used"),
             (everyone.clone(), 0, "the path has never worked"),
         ] {
-            assert_eq!(failures(&requests), expected, "{case}");
+            assert_eq!(failures(&requests, Audience::Callers), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_page_fails_with_fewer_clients() {
+        let working = ".".repeat(10);
+        assert_eq!(failures(&(working.clone() + &"ab".repeat(12)), Audience::Readers), 5);
+        assert_eq!(failures(&(working + &"a".repeat(50)), Audience::Readers), 0);
+    }
+
+    #[test]
+    fn a_burst_from_two_blocked_crawlers_is_no_failure() {
+        let now = Instant::now();
+        let mut page = Acceptance::new(now);
+        for status in [StatusCode::OK, StatusCode::FORBIDDEN] {
+            for client in [1, 2].repeat(50) {
+                assert!(!page.observe(status, IpAddr::from([192, 0, 2, client]), Audience::Readers, now));
+            }
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use hyper::{Method, StatusCode};
 
-use crate::acceptance::Acceptance;
+use crate::acceptance::{Acceptance, Audience};
 use crate::limits::{ABANDONED_AFTER, ABANDONED_IN_A_ROW, KNOWN_PATHS_MAX, PAGE_KEPT_FOR, SILENCE_BEFORE_REQUEST};
 
 /// The hash of a method and a URL without its query.
@@ -77,9 +77,16 @@ impl KnownPaths {
 
     /// Records the status of a task's answer, and returns whether the path refuses everyone. It follows
     /// [`Self::add_answer`].
-    pub(crate) fn add_status(&mut self, id: PathId, status: StatusCode, client: IpAddr, now: Instant) -> bool {
+    pub(crate) fn add_status(
+        &mut self,
+        id: PathId,
+        status: StatusCode,
+        client: IpAddr,
+        audience: Audience,
+        now: Instant,
+    ) -> bool {
         let path = self.slots.get_mut(&id.slot()).filter(|path| path.id == id);
-        path.is_some_and(|path| path.acceptance.observe(status, client, now))
+        path.is_some_and(|path| path.acceptance.observe(status, client, audience, now))
     }
 
     /// Records that a task has answered after `time`.

@@ -12,6 +12,7 @@ use hyper::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{ConnectFault, FailureKind, FailureSummary};
 
+use crate::acceptance::Audience;
 use crate::failures::{Failure, Failures, request_name, writes_to_fixed_path};
 use crate::known_paths::{KnownPaths, PathId};
 use crate::limits::{
@@ -257,10 +258,10 @@ impl Record {
     /// Records a task's answer to a page, a form or a script.
     fn add_answer_of_path(&self, status: StatusCode, time: Duration) {
         let Some(route) = &self.route else { return };
-        let paths = if self.patience == Patience::AsBefore || !self.method.is_safe() {
-            &route.known_paths
+        let (paths, audience) = if self.patience == Patience::AsBefore || !self.method.is_safe() {
+            (&route.known_paths, Audience::Callers)
         } else if self.patience == Patience::Short {
-            &route.known_pages
+            (&route.known_pages, Audience::Readers)
         } else {
             return;
         };
@@ -272,7 +273,7 @@ impl Record {
         if status == StatusCode::NOT_FOUND && !writes_to_fixed_path(&self.method, &self.url, &route.name) {
             return;
         }
-        let refuses_everyone = paths.add_status(id, status, self.client, now);
+        let refuses_everyone = paths.add_status(id, status, self.client, audience, now);
         drop(paths);
         if refuses_everyone {
             route.refused.fetch_add(1, Relaxed);
