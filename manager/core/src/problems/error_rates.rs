@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use shoal_proto::model::{
     ConnectFault, FailingRoute, FailureKind, FailureSummary, HealthReport, Node, NodeId, NodeState, ProbeFault, Rule,
-    Service, Task, TaskState,
+    Service, Severity, Task, TaskState,
 };
 
 use super::check::Check;
 use crate::names::{node_name, task_name};
 use crate::predicates::is_live;
+use crate::store::Tables;
 
 const GATEWAY_TIMEOUT: u16 = 504;
 
@@ -73,6 +74,12 @@ pub(super) fn mean_error_percent(check: &Check<'_>, url: &str) -> usize {
     let reports = reports(check, url);
     let sum: usize = reports.iter().map(|(_, route)| usize::from(route.error_percent)).sum();
     sum / reports.len().max(1)
+}
+
+/// Returns whether the route's errors have been announced as a warning. It then takes more to make them critical.
+pub(super) fn has_warning(tables: &Tables, url: &str) -> bool {
+    let record = tables.newest_problem_record(&format!("{}:{url}", Rule::RouteErrors));
+    record.is_some_and(|record| record.end.is_none() && record.problem.severity == Severity::Warning)
 }
 
 /// Combines the summaries of the proxies that have had enough failures for one.

@@ -6,13 +6,14 @@ use shoal_syntax::label::ROUTE;
 
 use super::check::Check;
 use super::dependencies::{Dependencies, route_suspects};
+use super::error_rates::has_warning;
 use super::other_changes::{change_before, replaced_container};
 use super::rate_limits::highest_share;
 use super::rollbacks::{release_before_errors, undo_creation};
 use super::route_causes::change_nearby;
 use super::route_start::failing_since;
 use super::route_symptoms::{NOT_FOUND, mounted_files};
-use crate::limits::{ERROR_RATE_LINGERS, ROUTE_DOWN_PERCENT, ROUTE_RELEASE_SUSPECTED};
+use crate::limits::{ERROR_RATE_LINGERS, ROUTE_DOWN_PERCENT, ROUTE_ESCALATION_PERCENT, ROUTE_RELEASE_SUSPECTED};
 use crate::names::{node_name, utc};
 use crate::store::Tables;
 
@@ -28,9 +29,9 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_pro
         node_name(tables, node)
     );
     let mut fix = format!(
-        "`shoal route logs --status 404 {}` shows which. If you have removed them on purpose, redirect them, answer \
-         with status 410, or silence this problem. It also ends if nobody asks for them or the proxy restarts, so \
-         check them yourself.",
+        "`shoal route logs --status 404 {}` lists the pages. If you have removed them on purpose, redirect them, \
+         answer with status 410, or silence this problem. It also ends if nobody asks for them or the proxy restarts, \
+         so check them yourself.",
         service.spec.name
     );
     let since = failing_since(check, url, None);
@@ -40,7 +41,12 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_pro
         .map(|release| (release.cause, release.fix))
         .or_else(|| taken_path(tables, service, url, since))
         .or_else(|| change_nearby(tables, service, &dependencies, since, since));
-    let is_site_down = percent >= ROUTE_DOWN_PERCENT && (release.is_some() || !has_probe);
+    let percent_when_down = if has_warning(tables, url) {
+        ROUTE_ESCALATION_PERCENT
+    } else {
+        ROUTE_DOWN_PERCENT
+    };
+    let is_site_down = percent >= percent_when_down && (release.is_some() || !has_probe);
     let suspect = release
         .or_else(|| change_before(check, service, since))
         .or_else(|| mounted_files(tables, service, NOT_FOUND))

@@ -9,7 +9,9 @@ use shoal_syntax::label::ROUTE_CERTIFICATE;
 
 use super::check::{AVAILABILITY, Check, Finding, Key, Observations, SharedCause, Subject, Suspect, sentence, subject};
 use super::dependencies::{Dependencies, route_suspects, without_tasks};
-use super::error_rates::{ErrorRate, describe_rate, highest_error_rate, mean_error_percent, only_failing_task};
+use super::error_rates::{
+    ErrorRate, describe_rate, has_warning, highest_error_rate, mean_error_percent, only_failing_task,
+};
 use super::error_remedies::with_remedy;
 use super::probes::{FailingProbe, advice_for_node, node_among_several};
 use super::route_causes::{disk_suspects, likely_cause, short_timeout};
@@ -238,11 +240,6 @@ fn extent(
         Some(rate) if may_escalate && rate.percent >= ROUTE_DOWN_PERCENT => Extent::Half,
         Some(_) | None => Extent::Minor,
     }
-}
-
-fn has_warning(tables: &Tables, url: &str) -> bool {
-    let record = tables.newest_problem_record(&format!("{}:{url}", Rule::RouteErrors));
-    record.is_some_and(|record| record.end.is_none() && record.problem.severity == Severity::Warning)
 }
 
 /// Finds the visitors who do not reach a service that works.

@@ -42,6 +42,22 @@ fn a_release_that_loses_pages_gives_one_message_with_its_rollback() {
 }
 
 #[test]
+fn a_share_near_half_gives_no_second_message() {
+    let mut swarm = running();
+    swarm.release(site("web:2"), false);
+    swarm.wait(60);
+    for (percent, severity) in [
+        (49, Severity::Warning),
+        (55, Severity::Warning),
+        (80, Severity::Critical),
+    ] {
+        lose_pages(&mut swarm, percent);
+        swarm.wait(330);
+        assert_eq!(swarm.announced()[0].problem.severity, severity, "{percent}");
+    }
+}
+
+#[test]
 fn a_new_service_that_takes_a_path_is_named() {
     let mut swarm = running();
     let url = format!("{SITE}/upload");
