@@ -107,13 +107,9 @@ pub(super) fn likely_cause(
     let has_rollback = release
         .as_ref()
         .is_some_and(|release| release.has_command && release.explains(onset));
-    if has_rollback {
-        leads.extend(suspect_after_release(check, service, release.as_ref(), onset));
-    }
-    let mut release = release.and_then(|release| release_lead(release, onset));
     // A rollback precedes every update of the service, even a restart, which would overwrite the spec that it restores.
-    if has_rollback {
-        leads.extend(release.take());
+    if has_rollback && let Some(release) = release.take() {
+        leads.extend(release_and_later_changes(check, service, release, onset));
     }
     if label_advice.is_none() || fault == Some(ProbeFault::Slow) {
         leads.extend(reached_limit(check, service, fault));
@@ -160,31 +156,39 @@ pub(super) fn likely_cause(
         leads.extend(evidence.doubtful);
     }
     leads.extend(outdated_file(check, service, &servers_in_stack(tables, service)));
-    leads.extend(release);
+    leads.extend(release.and_then(|release| release_lead(release, onset)));
     join(leads)
 }
 
-/// Returns the cause and the fix for a restore or a user's command that has followed the release, and is the better
-/// suspect. A command is that only if the release seemed to work, because people often run one to check a release.
-fn suspect_after_release(
+/// Returns the causes and the fixes for a release, and for a restore or a user's command that has followed it. A command
+/// comes first only if the release seemed to work, because people often run one to check a release.
+fn release_and_later_changes(
     check: &Check<'_>,
     site: &Service,
-    release: Option<&Suspicion>,
+    release: Suspicion,
     onset: Timestamp,
-) -> Option<(String, String)> {
+) -> Vec<(String, String)> {
     let tables = check.tables;
-    let rolled_out_at = release?.rolled_out_at?;
+    let rolled_out_at = release.rolled_out_at;
+    let mut leads = Vec::from_iter(release_lead(release, onset));
+    let Some(rolled_out_at) = rolled_out_at else {
+        return leads;
+    };
     let mut services = std::iter::once(site).chain(servers_in_stack(tables, site));
-    let mut suspect = services.find_map(|service| describe_restore(tables, service, rolled_out_at, onset));
-    let seemed_to_work = onset.since(rolled_out_at) >= RELEASE_SEEMS_GOOD;
-    if suspect.is_none() && seemed_to_work && own_error(check, site).is_none_or(may_follow_command) {
-        suspect = command_between(check, site, rolled_out_at, onset);
+    let mut better_suspect = services.find_map(|service| describe_restore(tables, service, rolled_out_at, onset));
+    if better_suspect.is_none() && own_error(check, site).is_none_or(may_follow_command) {
+        let command = command_between(check, site, rolled_out_at, onset);
+        if onset.since(rolled_out_at) >= RELEASE_SEEMS_GOOD {
+            better_suspect = command;
+        } else {
+            leads.extend(command);
+        }
     }
-    let (cause, fix) = suspect?;
-    Some((
-        format!("{cause} The last release is a lesser suspect, because no errors were reported at first."),
-        format!("{fix} Only otherwise suspect the release."),
-    ))
+    if let Some((cause, fix)) = better_suspect {
+        let cause = format!("{cause} The last release is a lesser suspect, because no errors were reported at first.");
+        leads.insert(0, (cause, format!("{fix} Only otherwise suspect the release.")));
+    }
+    leads
 }
 
 fn removed_server(tables: &Tables, site: &Service) -> Option<(String, String)> {
@@ -309,6 +313,7 @@ fn may_follow_command(error: LoggedError) -> bool {
             error,
             LoggedError::Exception
                 | LoggedError::ParseError
+                | LoggedError::Encoding
                 | LoggedError::MissingCode
                 | LoggedError::MissingFile
                 | LoggedError::FilePermission

@@ -41,7 +41,7 @@ pub(super) fn command_between(
         .iter()
         .map(|(_, task)| format!("{} (container {})", task_name(task), short_container_id(task.id)));
     let cause = format!(
-        "Shortly before, from {} on, users ran commands in {}.",
+        "Shortly before the errors, from {} on, users ran commands in {}.",
         utc(*started_at),
         name_list(tasks.collect())
     );

@@ -658,6 +658,7 @@ fn a_command_precedes_a_release_that_seemed_to_work() {
         let fix = fail_after_command(&mut swarm, 500).fix;
         assert!(fix.split('`').nth(1).unwrap().starts_with(first_command), "{fix}");
         assert!(fix.contains("shoal stack rollback"), "{fix}");
+        assert!(fix.contains("shoal audit"), "{fix}");
     }
 }
 
