@@ -12,6 +12,8 @@ use crate::store::mounts::{data_paths, local_mounts};
 /// The lowest limit of open files that a remedy advises. It is the kernel's default hard limit, which any node can grant.
 const OPEN_FILES_MIN: i64 = 4096;
 
+const PROXY_VARIABLES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"];
+
 // The remedies that are the same for every service
 const FOR_WEB_SERVER_LIMIT: &str = "raise worker_connections in nginx or MaxRequestWorkers in Apache, or add \
     replicas; long polls hold their connections, and so do the requests to a backend that is slow or hangs";
@@ -236,6 +238,44 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
 /// Returns a clause. `spec` is the service that has the error, which may be a client of the one that causes it.
 /// `slot` is that of the task whose log has the error.
 pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
+    let remedy = usual_remedy(spec, slot, error);
+    let variables = proxy_variables(spec);
+    if variables.is_empty() || !may_come_from_proxy(error) {
+        return remedy;
+    }
+    format!(
+        "if the failing call uses HTTP or HTTPS, first check the outbound proxy in the service's {}: repair it, or \
+         correct or remove that setting and deploy; otherwise {remedy}",
+        name_list(variables)
+    )
+}
+
+/// Returns only their names, because a proxy's URL may have a password.
+fn proxy_variables(spec: &ServiceSpec) -> Vec<String> {
+    let mut names = Vec::new();
+    for (name, value) in spec.task.container.env.iter().filter_map(|entry| entry.split_once('=')) {
+        if !value.is_empty() && PROXY_VARIABLES.contains(&name.to_ascii_uppercase().as_str()) {
+            names.push(name.to_owned());
+        }
+    }
+    names
+}
+
+/// HTTP clients report the failure of a proxy as if it were that of the server.
+fn may_come_from_proxy(error: LoggedError) -> bool {
+    matches!(
+        error,
+        LoggedError::ConnectionRefused
+            | LoggedError::ConnectionReset
+            | LoggedError::Unreachable
+            | LoggedError::NameLookup
+            | LoggedError::CallFailed
+            | LoggedError::ApiFailure
+            | LoggedError::ApiForbidden
+    )
+}
+
+fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
     let name = &spec.name;
     let restart = format!("`shoal service update --force {name}`");
     match error {
@@ -645,6 +685,19 @@ mod tests {
         }
         let advice = remedy(&spec, 1, LoggedError::Certificate);
         assert!(advice.contains("config or secret at /etc/db-ca.pem, and"), "{advice}");
+    }
+
+    #[test]
+    fn a_failed_call_names_the_variable_of_a_proxy_without_its_value() {
+        let mut spec = ServiceSpec::default();
+        spec.task.container.env = vec![
+            "HTTPS_PROXY=".to_owned(),
+            "http_proxy=http://me:hunter2@squid".to_owned(),
+        ];
+        let advice = remedy(&spec, 1, LoggedError::ConnectionRefused);
+        assert!(advice.contains("proxy in the service's http_proxy: "), "{advice}");
+        assert!(!advice.contains("hunter2"), "{advice}");
+        assert!(!remedy(&spec, 1, LoggedError::Schema).contains("proxy"));
     }
 
     #[test]
