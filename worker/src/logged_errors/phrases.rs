@@ -374,7 +374,10 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "toomanyredirects",
             "redirect count exceeded",
             "maximum number of redirects exceeded",
-            "redirect error that would lead to an infinite loop",
+            "httperror 30",
+            "http error 30",
+            "failed with status code 30",
+            "error: unexpected redirect",
         ],
     ),
     (
@@ -868,6 +871,10 @@ mod tests {
     fn a_vague_phrase_yields_to_a_precise_one() {
         for (line, error) in [
             ("HTTPError: HTTP Error 410: Gone", Some(LoggedError::ApiRefusal)),
+            (
+                "HTTPError: HTTP Error 308: Permanent Redirect",
+                Some(LoggedError::RedirectLoop),
+            ),
             (
                 "PHP Fatal error:  Allowed memory size of 8 bytes exhausted",
                 Some(LoggedError::HeapFull),

@@ -118,8 +118,8 @@ const FOR_API_REFUSAL: &str = "look up the status in the log, and that provider'
     URL or a retired API, 402 an unpaid account, 405 often a redirect that has turned POST into GET, and 400 or 422 a \
     request that it no longer accepts; then correct the account, the URL or the request; also check that its name \
     resolves to that server, and not to another, such as this swarm";
-const FOR_REDIRECT_LOOP: &str = "check the scheme and the path of the URL that it calls; if they are right, have that \
-    server's owner correct its redirect";
+const FOR_REDIRECT_LOOP: &str = "see with curl -i where the URL that it calls leads; if the API has moved, give the \
+    program the new URL, and deploy it; if the redirect is a mistake or a loop, have that server's owner correct it";
 const FOR_MAIL_REFUSED: &str = "do what the mail server's reply in the log demands: that may be STARTTLS or a login \
     in the program's mail settings, or a change of the sender's address, its domain or the account at that provider";
 const FOR_QUERY_MISMATCH: &str = "undo or complete the last change of the schema, so that the type, function, \
@@ -176,7 +176,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Encoding => "data that is compressed, or in another character encoding than it expects",
         LoggedError::Exception => "an exception",
         LoggedError::ApiRefusal => "that a server which it calls refuses its requests with a 4xx status",
-        LoggedError::RedirectLoop => "that a server which it calls redirects in a loop",
+        LoggedError::RedirectLoop => "that a server which it calls answers with a redirect that it cannot follow",
         LoggedError::CallFailed => "that a call to another server fails",
         LoggedError::MailRefused => "that a mail server refuses its messages",
         LoggedError::ApiKey => "that a server which it calls rejects its API key, token or password",
