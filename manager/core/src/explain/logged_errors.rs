@@ -92,9 +92,10 @@ const FOR_KEY_MISMATCH: &str = "give it the private key for which the certificat
     with a chain, the server's own certificate must come first";
 const FOR_PARSE_ERROR: &str = "find where the data comes from: a server that it calls may return an error page, \
     invalid text or another format, which its provider must correct, or a file or a cached value may be damaged";
-const FOR_ENCODING: &str = "find the file, the value or the server's answer that it reads, and convert it or have its \
-    sender do so; the byte 0x8b at position 1 means gzip, which the program must decompress; otherwise make the \
-    program and its database's client_encoding use UTF-8, as with LANG=C.UTF-8";
+const FOR_ENCODING: &str = "if the error comes from the database, set client_encoding back to UTF8, as with ALTER \
+    DATABASE or ALTER ROLE; otherwise find the file, the value or the server's answer that it reads, and convert it or \
+    have its sender do so, or make the program use UTF-8, as with LANG=C.UTF-8; the byte 0x8b at position 1 means gzip, \
+    which the program must decompress";
 pub(crate) const FOR_EXCEPTION: &str = "find the failing line and its value in the log; if the code has not changed, \
     correct the variable, row, key or file that has that value, or adapt the code if its input or an API's answer has a \
     new format";
@@ -173,7 +174,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::PidFile => "that it finds the PID file of another run, which a killed program leaves behind",
         LoggedError::KeyMismatch => "that its certificate does not match its private key",
         LoggedError::ParseError => "that it cannot parse data which it receives or reads, such as JSON or XML",
-        LoggedError::Encoding => "data that is compressed, or in another character encoding than it expects",
+        LoggedError::Encoding => "data in another character encoding than it expects, or compressed data",
         LoggedError::Exception => "an exception",
         LoggedError::ApiRefusal => "that a server which it calls refuses its requests with a 4xx status",
         LoggedError::RedirectLoop => "that a server which it calls answers with a redirect that it cannot follow",
