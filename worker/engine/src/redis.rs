@@ -23,22 +23,11 @@ const SERVERS: [&str; 2] = ["redis-server", "valkey-server"];
 /// The entry point of the official images, which passes options on to the server.
 const OFFICIAL_SCRIPT: &str = "docker-entrypoint.sh";
 
-/// Standard programs that only start the command in their arguments.
-const LAUNCHERS: [&str; 13] = [
-    "sh",
-    "bash",
-    "exec",
-    "env",
-    "nice",
-    "ionice",
-    "nohup",
-    "taskset",
-    "gosu",
-    "su-exec",
-    "setpriv",
-    "tini",
-    "dumb-init",
-];
+/// The directories of a distribution's own programs, such as `nice`, which only start the command in their arguments.
+const SYSTEM_DIRECTORIES: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"];
+
+/// Programs of that kind which images add elsewhere.
+const ADDED_LAUNCHERS: [&str; 5] = ["gosu", "su-exec", "tini", "tini-static", "dumb-init"];
 
 /// Returns the host's path of the data directory, if the command certainly turns the append-only file on there.
 pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<PathBuf> {
@@ -72,12 +61,28 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
 fn has_own_launcher(words: &[&str]) -> bool {
     let is_option = |word: &str| word.starts_with("--") && word != "--";
     let before_options = words.iter().take_while(|word| !is_option(word));
-    let programs: Vec<&str> = before_options.filter_map(|word| word.rsplit('/').next()).collect();
-    let is_own_script = |name: &&str| *name != OFFICIAL_SCRIPT && has_extension(name, "sh");
-    let starts_server = |name: &&str| *name == OFFICIAL_SCRIPT || SERVERS.contains(name);
-    let first = programs.iter().find(|name| **name != OFFICIAL_SCRIPT);
-    let is_standard = first.is_none_or(|name| SERVERS.contains(name) || LAUNCHERS.contains(name));
-    !is_standard || programs.iter().any(is_own_script) || !programs.last().is_none_or(starts_server)
+    let programs: Vec<&str> = before_options.copied().collect();
+    !programs.last().is_none_or(|last| starts_server(last)) || programs.into_iter().any(is_own_program)
+}
+
+fn starts_server(path: &str) -> bool {
+    let name = file_name(path);
+    name == OFFICIAL_SCRIPT || SERVERS.contains(&name)
+}
+
+fn is_own_program(word: &str) -> bool {
+    // The argument of `env` may have a path.
+    if starts_server(word) || ADDED_LAUNCHERS.contains(&file_name(word)) || word.contains('=') {
+        return false;
+    }
+    let is_outside_system = word
+        .rsplit_once('/')
+        .is_some_and(|(directory, _)| !SYSTEM_DIRECTORIES.contains(&directory));
+    is_outside_system || has_extension(word, "sh")
+}
+
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
 }
 
 fn has_extension(path: &str, extension: &str) -> bool {
@@ -124,6 +129,13 @@ mod tests {
             ("/convert-and-start.sh|redis-server|--appendonly|yes", None),
             ("/usr/local/bin/docker-entrypoint.sh|--appendonly|yes", Some("/volume")),
             ("/start|--appendonly|yes", None),
+            ("nice|/convert|redis-server|--appendonly|yes", None),
+            ("dash|-c|exec redis-server --appendonly yes", Some("/volume")),
+            (
+                "/tini|--|/usr/bin/prlimit|-n1024|redis-server|--appendonly|yes",
+                Some("/volume"),
+            ),
+            ("env|HOME=/data|redis-server|--appendonly|yes", Some("/volume")),
             ("/convert|redis-server|--appendonly|yes", None),
             ("docker-entrypoint.sh|redis-server|--appendonly|yes", Some("/volume")),
             ("gosu|redis|nice|redis-server|--appendonly|yes", Some("/volume")),
