@@ -36,6 +36,8 @@ pub(crate) struct Acceptance {
     /// The refusals since the last success, and their first few clients.
     refusals: u32,
     refused_clients: Vec<IpAddr>,
+    /// The refusals have begun to count. Only a success ends that, so that a lull is not taken for a repair.
+    is_failing: bool,
 }
 
 impl Acceptance {
@@ -46,6 +48,7 @@ impl Acceptance {
             credit: 0,
             refusals: 0,
             refused_clients: Vec::new(),
+            is_failing: false,
         }
     }
 
@@ -56,7 +59,7 @@ impl Acceptance {
             return false;
         }
         // A rarely used path can go without a success for a long time although it works.
-        if now.duration_since(self.answered_at) > ACCEPTANCE_GAP_MAX {
+        if now.duration_since(self.answered_at) > ACCEPTANCE_GAP_MAX && !self.is_failing {
             self.credit = 0;
         }
         self.answered_at = now;
@@ -68,7 +71,8 @@ impl Acceptance {
         if self.refused_clients.len() < REFUSED_CLIENTS_MIN && !self.refused_clients.contains(&client) {
             self.refused_clients.push(client);
         }
-        self.has_refused_many(audience, now) && self.credit >= ACCEPTANCE_CREDIT_MIN
+        self.is_failing = self.has_refused_many(audience, now) && self.credit >= ACCEPTANCE_CREDIT_MIN;
+        self.is_failing
     }
 
     fn has_refused_many(&self, audience: Audience, now: Instant) -> bool {
@@ -87,6 +91,7 @@ impl Acceptance {
         self.credit = (left + 1).min(ACCEPTANCE_CREDIT_MAX);
         self.refusals = 0;
         self.refused_clients.clear();
+        self.is_failing = false;
     }
 }
 
@@ -127,6 +132,7 @@ mod tests {
             (format!("{working}{everyone}"), 6, "everyone is refused"),
             (format!("{working}{everyone}.{everyone}"), 6, "a success ends that"),
             (format!("{working}a{working}{everyone}"), 6, "one mistake came before"),
+            (format!("{working}{everyone} ab"), 8, "a pause does not end it"),
             (format!("{working}abcdefgh"), 0, "a few passwords are wrong"),
             (working.clone() + &"abc".repeat(50), 0, "a few open tabs have expired"),
             ("..a..b..c".repeat(10) + &everyone, 0, "bots keep guessing passwords"),
