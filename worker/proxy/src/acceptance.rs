@@ -147,16 +147,16 @@ mod tests {
     #[test]
     fn a_page_fails_with_fewer_clients() {
         let working = ".".repeat(10);
-        assert_eq!(failures(&(working.clone() + &"ab".repeat(12)), Audience::Readers), 5);
-        assert_eq!(failures(&(working + &"a".repeat(50)), Audience::Readers), 0);
+        assert_eq!(failures(&(working.clone() + &"abc".repeat(8)), Audience::Readers), 5);
+        assert_eq!(failures(&(working + &"ab".repeat(50)), Audience::Readers), 0);
     }
 
     #[test]
-    fn a_burst_from_two_blocked_crawlers_is_no_failure() {
+    fn a_burst_from_three_blocked_crawlers_is_no_failure() {
         let now = Instant::now();
         let mut page = Acceptance::new(now);
         for status in [StatusCode::OK, StatusCode::FORBIDDEN] {
-            for client in [1, 2].repeat(50) {
+            for client in [1, 2, 3].repeat(50) {
                 assert!(!page.observe(status, IpAddr::from([192, 0, 2, client]), Audience::Readers, now));
             }
         }

@@ -258,7 +258,7 @@ pub(super) fn for_symptom(
 
 /// Returns the cause and the fix for paths that have begun to refuse everyone.
 fn for_refusals(service: &Service, status: u16) -> (String, String) {
-    let cause = "The program accepted such requests before, and now refuses them for every visitor.";
+    let cause = "The program accepted such requests before, and now refuses them for every visitor there.";
     let advice = match status {
         NOT_FOUND | METHOD_NOT_ALLOWED => {
             "If the path was renamed or removed, serve it again, or redirect it with status 308.".to_owned()
