@@ -12,7 +12,7 @@ use hyper::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{ConnectFault, FailureKind, FailureSummary};
 
-use crate::acceptance::Audience;
+use crate::acceptance::{Acceptance, Audience};
 use crate::failures::{Failure, Failures, request_name, writes_to_fixed_path};
 use crate::known_paths::{KnownPaths, PathId};
 use crate::limits::{
@@ -83,6 +83,8 @@ pub(crate) struct Counters {
     known_paths: Mutex<KnownPaths>,
     /// The same for the pages that browsers load. They are kept apart, so that they displace no form.
     known_pages: Mutex<KnownPaths>,
+    /// How those pages have answered as a whole. On a site with many, no single one may be in steady use.
+    all_pages: Mutex<Option<Acceptance>>,
     pub(crate) failures: Mutex<Failures>,
 }
 
@@ -273,8 +275,13 @@ impl Record {
         if status == StatusCode::NOT_FOUND && !writes_to_fixed_path(&self.method, &self.url, &route.name) {
             return;
         }
-        let refuses_everyone = paths.add_status(id, status, self.client, audience, now);
+        let mut refuses_everyone = paths.add_status(id, status, self.client, audience, now);
         drop(paths);
+        if audience == Audience::Readers {
+            let mut all_pages = lock(&route.all_pages);
+            let all_pages = all_pages.get_or_insert_with(|| Acceptance::new(now));
+            refuses_everyone |= all_pages.observe(status, self.client, audience, now);
+        }
         if refuses_everyone {
             route.refused.fetch_add(1, Relaxed);
             self.add_failure(FailureKind::Status(status.as_u16()), time);
@@ -453,6 +460,29 @@ mod tests {
             );
             assert_eq!(traffic.failures.requests.first().map(String::as_str), expected);
         }
+    }
+
+    #[test]
+    fn a_site_that_refuses_all_its_pages_fails_although_none_is_popular() {
+        let route = Counters::new("web", "https://a.test".to_owned());
+        for status in [StatusCode::OK, StatusCode::BAD_REQUEST] {
+            for number in 1..=27 {
+                let record = Record {
+                    start: Instant::now(),
+                    client: IpAddr::from([192, 0, 2, number]),
+                    method: Method::GET,
+                    url: format!("https://a.test/product/{number}"),
+                    page: None,
+                    is_own_script: false,
+                    patience: Patience::Short,
+                    route: Some(route.clone()),
+                    task: Some(Counters::new("web", "task".to_owned())),
+                    failed: Vec::new(),
+                };
+                record.count(status, Duration::ZERO);
+            }
+        }
+        assert_eq!(route.read().unwrap().refused, 8);
     }
 
     #[test]
