@@ -936,6 +936,14 @@ mod tests {
                 Some(LoggedError::QueryError),
             ),
             (r#"FATAL:  invalid value for parameter "TimeZone": "Europe/Kyev""#, None),
+        ] {
+            assert_eq!(recognize(line), error, "{line}");
+        }
+    }
+
+    #[test]
+    fn the_messages_of_common_servers_and_libraries_are_recognized() {
+        for (line, error) in [
             (
                 "Error: GET http://api.test/rates failed: 401 Unauthorized",
                 Some(LoggedError::ApiKey),
