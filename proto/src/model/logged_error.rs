@@ -62,9 +62,12 @@ pub enum LoggedError {
     /// A server accepts the connection, but does not answer in time.
     ReadTimeout,
     Login,
+    RedisLogin,
     /// PostgreSQL tells this only to its own log. Its client sees a wrong password.
     ExpiredPassword,
     AccessRule,
+    /// Redis has no password, and accepts only local clients.
+    ProtectedMode,
     ConnectionLimit,
     PoolExhausted,
     ClosedConnection,
@@ -93,6 +96,7 @@ pub enum LoggedError {
     DatabaseNotReady,
     /// A query or a value exceeds one of the database's settings.
     DatabaseLimit,
+    RedisLimit,
     /// The database has forgotten a prepared statement, a script or a consumer group, or can no longer use it.
     LostSetup,
     Privilege,
@@ -107,6 +111,8 @@ pub enum LoggedError {
     AbortedTransaction,
     TransactionIds,
     ReadOnlyDatabase,
+    /// Redis is a replica.
+    ReadOnlyReplica,
     CacheFull,
     WrongKeyType,
     /// A Lua script or a function keeps Redis from answering.
@@ -160,6 +166,10 @@ impl LoggedError {
             self,
             Self::Login
                 | Self::ExpiredPassword
+                | Self::ReadOnlyReplica
+                | Self::RedisLimit
+                | Self::RedisLogin
+                | Self::ProtectedMode
                 | Self::AccessRule
                 | Self::ConnectionLimit
                 | Self::MissingDatabase

@@ -169,6 +169,14 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (
+        LoggedError::RedisLimit,
+        &[
+            "protocol error: invalid bulk length",
+            "string exceeds maximum allowed size",
+            "overcoming of output buffer limits",
+        ],
+    ),
+    (
         LoggedError::DatabaseLimit,
         &[
             "out of shared memory",
@@ -176,9 +184,6 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "index row size *exceeds",
             "stack depth limit exceeded",
             "bigger than 'max_allowed_packet'",
-            "protocol error: invalid bulk length",
-            "string exceeds maximum allowed size",
-            "overcoming of output buffer limits",
         ],
     ),
     (
@@ -207,15 +212,20 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         &["has an expired password", "your password has expired"],
     ),
     (
-        LoggedError::Login,
+        LoggedError::RedisLogin,
         &[
-            "password authentication failed",
-            "access denied for user",
             "wrongpass ",
             "noauth authentication",
             "noauth hello must be called",
             "authenticationerror: authentication required",
             "called without any password configured",
+        ],
+    ),
+    (
+        LoggedError::Login,
+        &[
+            "password authentication failed",
+            "access denied for user",
             "no password supplied",
         ],
     ),
@@ -248,13 +258,10 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "lock wait timeout exceeded",
         ],
     ),
+    (LoggedError::ReadOnlyReplica, &["write against a read only replica"]),
     (
         LoggedError::ReadOnlyDatabase,
-        &[
-            "in a read-only transaction",
-            "write against a read only replica",
-            "with the --read-only option",
-        ],
+        &["in a read-only transaction", "with the --read-only option"],
     ),
     (
         LoggedError::QueryTimeout,
@@ -277,6 +284,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         LoggedError::DuplicateKey,
         &["duplicate key value violates", "duplicate entry '"],
     ),
+    (LoggedError::ProtectedMode, &["is running in protected mode"]),
     (
         LoggedError::AccessRule,
         &[
@@ -285,7 +293,6 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "is not permitted to log in",
             "is not currently accepting connections",
             "is not allowed to connect to this",
-            "is running in protected mode",
         ],
     ),
     (
@@ -973,6 +980,22 @@ mod tests {
             (
                 "upstream sent too big header while reading response header from upstream",
                 Some(LoggedError::RequestLimit),
+            ),
+            (
+                "ReplyError: DENIED Redis is running in protected mode",
+                Some(LoggedError::ProtectedMode),
+            ),
+            (
+                "ReplyError: NOAUTH Authentication required.",
+                Some(LoggedError::RedisLogin),
+            ),
+            (
+                "ReplyError: ERR Protocol error: invalid bulk length",
+                Some(LoggedError::RedisLimit),
+            ),
+            (
+                "READONLY You can't write against a read only replica.",
+                Some(LoggedError::ReadOnlyReplica),
             ),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
             ("TypeError: fetch failed", Some(LoggedError::CallFailed)),

@@ -61,13 +61,12 @@ const FOR_CERTIFICATE_NAME: &str = "check the host name that the program calls, 
     have the server's owner add that name to its certificate";
 const FOR_LOGIN: &str = "make the password of the user that the log names match the database's, in the service's \
     settings or in a foreign server's user mapping; PostgreSQL and MySQL keep their first password until ALTER USER \
-    changes it, whatever their variables say; if Redis has begun to require a password, give it to the program";
+    changes it, whatever their variables say";
 const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the expiry for the user that the log names: \
     ALTER ROLE NAME VALID UNTIL 'infinity' in PostgreSQL, or ALTER USER with a new password in MySQL";
 const FOR_ACCESS_RULE: &str = "if the role may not log in, run ALTER ROLE NAME LOGIN; if the log names pg_hba.conf, \
     admit the whole subnet of the service's network there; if the database accepts no connections, run ALTER DATABASE \
-    NAME ALLOW_CONNECTIONS true from another one, such as template1; if Redis is in protected mode, give it a \
-    password";
+    NAME ALLOW_CONNECTIONS true from another one, such as template1";
 const FOR_MISSING_DATABASE: &str = "correct the database's name in the settings, or give a renamed database its \
     name back; create it only if it is new, and restore a backup if it was dropped";
 const FOR_SCHEMA: &str = "run the migration that this version needs, or deploy the version that matches the database; \
@@ -78,8 +77,7 @@ const FOR_DUPLICATE_KEY: &str =
 const FOR_LOCK: &str = "end the session, job or program that holds the lock";
 const FOR_READ_ONLY_DATABASE: &str = "if SELECT pg_is_in_recovery() is true, the server is a standby, so point the \
     program at the primary, or run SELECT pg_promote() if there is no other server; otherwise turn off its read-only \
-    setting, which is default_transaction_read_only in PostgreSQL; a Redis that should be no replica needs REPLICAOF NO \
-    ONE";
+    setting, which is default_transaction_read_only in PostgreSQL";
 const FOR_BUSY_SCRIPT: &str = "end the script with SCRIPT KILL in redis-cli, and correct it; if it has already \
     written, only a restart of Redis ends it, which loses the data that Redis has not saved";
 const FOR_WRONG_KEY_TYPE: &str =
@@ -135,14 +133,21 @@ const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads 
 const FOR_DATABASE_LIMIT: &str = "if an index row is too large, drop that index, or replace it with a hash index; if \
     the stack is too deep, correct the function or trigger that calls itself; otherwise make the query or the value \
     smaller, or raise the setting that the database's log names, in the service's command if that has it, and \
-    otherwise with ALTER SYSTEM and a restart of PostgreSQL; in Redis, it is proto-max-bulk-len, \
-    client-output-buffer-limit or databases";
+    otherwise with ALTER SYSTEM and a restart of PostgreSQL";
 const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of \
     its data directory; then run BGSAVE in redis-cli; a restart of Redis loses its data, unless that or an export has \
     succeeded";
 const FOR_MISSING_PEER: &str = "find the missing server with INFO replication or CLUSTER INFO in redis-cli, and \
     start it; if it runs, its log says why it cannot connect, as with an old masterauth; only if it is gone for \
     good, run CONFIG SET min-replicas-to-write 0 on a primary, or REPLICAOF NO ONE on a replica";
+const FOR_PROTECTED_MODE: &str = "give Redis a password, and the program too; or if only trusted services share its \
+    networks, run CONFIG SET protected-mode no in redis-cli, and keep that setting in its command";
+const FOR_REDIS_LOGIN: &str = "make the program's password match requirepass or the ACL user in Redis; if Redis has \
+    begun to require one, give it to the program, and if it no longer does, remove it there";
+const FOR_REDIS_LIMIT: &str = "make it smaller, or raise proto-max-bulk-len for a value, or client-output-buffer-limit \
+    for an answer, with CONFIG SET in redis-cli and in the service's command";
+const FOR_READ_ONLY_REPLICA: &str =
+    "point the program at the primary; or if this Redis should be no replica, run REPLICAOF NO ONE in redis-cli";
 const FOR_FAILED_CALL: &str = "read why it fails, and find the server that the failing page calls; if its answer is \
     invalid or incomplete, have its owner repair it, or the proxy in front of it";
 
@@ -201,7 +206,9 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::ClientCertificate => "that a server refuses its client certificate, or demands one",
         LoggedError::Clock => "a certificate or a token that is not valid yet, or a wrong clock",
         LoggedError::ReadTimeout => "that a server which it calls does not answer in time",
+        LoggedError::ProtectedMode => "that Redis is in protected mode, and refuses other containers",
         LoggedError::AccessRule => "that the database's access rules refuse the login",
+        LoggedError::RedisLogin => "that Redis expects another password than the program sends",
         LoggedError::Login => "that the database rejects the user name or the password",
         LoggedError::ExpiredPassword => "that the password of a database user has expired",
         LoggedError::ConnectionLimit => "that the database has reached its limit of connections",
@@ -215,6 +222,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::QueryError => "that the database answers a query with an error",
         LoggedError::MissingPartition => "that a table has no partition for a new row",
         LoggedError::DatabaseNotReady => "that the database is starting, recovering or shutting down",
+        LoggedError::RedisLimit => "that a value or an answer exceeds a limit of Redis",
         LoggedError::DatabaseLimit => "that a query or a value exceeds a limit of the database",
         LoggedError::LostSetup => "that a prepared statement, a script or a consumer group is lost or outdated",
         LoggedError::SaveFailed => "that Redis refuses writes, because it cannot save its data",
@@ -224,6 +232,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Privilege => "that the database user lacks a privilege",
         LoggedError::DuplicateKey => "that the database refuses a duplicate key",
         LoggedError::Lock => "that another session holds a lock in the database",
+        LoggedError::ReadOnlyReplica => "a write to a Redis that is a read-only replica",
         LoggedError::ReadOnlyDatabase => "a write to a read-only database",
         LoggedError::CacheFull => "that Redis has reached its maxmemory",
         LoggedError::DamagedData => "that files of the database are damaged or missing",
@@ -328,14 +337,17 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::ConnectionRefused => FOR_CONNECTION_REFUSED.to_owned(),
         LoggedError::Certificate => for_certificate(spec),
         LoggedError::CertificateName => FOR_CERTIFICATE_NAME.to_owned(),
+        LoggedError::RedisLogin => FOR_REDIS_LOGIN.to_owned(),
         LoggedError::Login => FOR_LOGIN.to_owned(),
         LoggedError::ExpiredPassword => FOR_EXPIRED_PASSWORD.to_owned(),
+        LoggedError::ProtectedMode => FOR_PROTECTED_MODE.to_owned(),
         LoggedError::AccessRule => FOR_ACCESS_RULE.to_owned(),
         LoggedError::MissingDatabase => FOR_MISSING_DATABASE.to_owned(),
         LoggedError::Schema => FOR_SCHEMA.to_owned(),
         LoggedError::Privilege => FOR_PRIVILEGE.to_owned(),
         LoggedError::DuplicateKey => FOR_DUPLICATE_KEY.to_owned(),
         LoggedError::Lock => FOR_LOCK.to_owned(),
+        LoggedError::ReadOnlyReplica => FOR_READ_ONLY_REPLICA.to_owned(),
         LoggedError::ReadOnlyDatabase => FOR_READ_ONLY_DATABASE.to_owned(),
         LoggedError::CacheFull => FOR_CACHE_FULL.to_owned(),
         LoggedError::DamagedData => FOR_DAMAGED_DATA.to_owned(),
@@ -357,6 +369,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::QueryError => FOR_QUERY_ERROR.to_owned(),
         LoggedError::MissingPartition => FOR_MISSING_PARTITION.to_owned(),
         LoggedError::DatabaseNotReady => FOR_DATABASE_NOT_READY.to_owned(),
+        LoggedError::RedisLimit => FOR_REDIS_LIMIT.to_owned(),
         LoggedError::DatabaseLimit => FOR_DATABASE_LIMIT.to_owned(),
         LoggedError::SaveFailed => FOR_SAVE_FAILED.to_owned(),
         LoggedError::MissingPeer => FOR_MISSING_PEER.to_owned(),
