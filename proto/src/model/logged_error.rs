@@ -14,8 +14,10 @@ pub enum LoggedError {
     HeapFull,
     /// A web server has as many connections or workers as its configuration allows.
     WebServerLimit,
-    /// nginx refuses a request or an answer for its size or rate.
+    /// nginx refuses a request or an answer for its size.
     RequestLimit,
+    /// nginx refuses requests for their rate or number.
+    RequestRate,
     /// An application server ends the requests that take too long.
     WorkerTimeout,
     SharedMemory,
@@ -66,6 +68,8 @@ pub enum LoggedError {
     /// PostgreSQL tells this only to its own log. Its client sees a wrong password.
     ExpiredPassword,
     AccessRule,
+    /// PostgreSQL has `ALLOW_CONNECTIONS false` for the database.
+    ClosedDatabase,
     /// Redis has no password, and accepts only local clients.
     ProtectedMode,
     ConnectionLimit,
@@ -96,6 +100,7 @@ pub enum LoggedError {
     DatabaseNotReady,
     /// A query or a value exceeds one of the database's settings.
     DatabaseLimit,
+    IndexRowSize,
     RedisLimit,
     /// The database has forgotten a prepared statement, a script or a consumer group, or can no longer use it.
     LostSetup,
@@ -104,8 +109,9 @@ pub enum LoggedError {
     QueryTimeout,
     SequenceExhausted,
     DuplicateKey,
-    /// A value does not meet a constraint, or does not fit its column.
+    /// A value does not meet a constraint, or does not have its column's type.
     RefusedValue,
+    ValueTooLarge,
     Deadlock,
     /// The program keeps using a transaction after one of its statements has failed.
     AbortedTransaction,
@@ -166,6 +172,9 @@ impl LoggedError {
             self,
             Self::Login
                 | Self::ExpiredPassword
+                | Self::ValueTooLarge
+                | Self::IndexRowSize
+                | Self::ClosedDatabase
                 | Self::ReadOnlyReplica
                 | Self::RedisLimit
                 | Self::RedisLogin

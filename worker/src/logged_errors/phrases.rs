@@ -25,13 +25,12 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         &["worker_connections are not enough", "reached maxrequestworkers"],
     ),
     (
+        LoggedError::RequestRate,
+        &["limiting requests, excess", "limiting connections by zone"],
+    ),
+    (
         LoggedError::RequestLimit,
-        &[
-            "upstream sent too big header",
-            "client intended to send too large body",
-            "limiting requests, excess",
-            "limiting connections by zone",
-        ],
+        &["upstream sent too big header", "client intended to send too large body"],
     ),
     (
         LoggedError::WorkerTimeout,
@@ -176,12 +175,12 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "overcoming of output buffer limits",
         ],
     ),
+    (LoggedError::IndexRowSize, &["index row size *exceeds"]),
     (
         LoggedError::DatabaseLimit,
         &[
             "out of shared memory",
             "exceeds temp_file_limit",
-            "index row size *exceeds",
             "stack depth limit exceeded",
             "bigger than 'max_allowed_packet'",
         ],
@@ -285,13 +284,13 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         &["duplicate key value violates", "duplicate entry '"],
     ),
     (LoggedError::ProtectedMode, &["is running in protected mode"]),
+    (LoggedError::ClosedDatabase, &["is not currently accepting connections"]),
     (
         LoggedError::AccessRule,
         &[
             "no pg_hba.conf entry",
             "pg_hba.conf rejects",
             "is not permitted to log in",
-            "is not currently accepting connections",
             "is not allowed to connect to this",
         ],
     ),
@@ -307,21 +306,26 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (
+        LoggedError::ValueTooLarge,
+        &[
+            "value too long for type",
+            "integer out of range",
+            "is out of range for type",
+            "numeric field overflow",
+            "data too long for column",
+        ],
+    ),
+    (
         LoggedError::RefusedValue,
         &[
             "violates not-null constraint",
             "violates foreign key constraint",
             "violates check constraint",
-            "value too long for type",
             "violates exclusion constraint",
-            "integer out of range",
-            "is out of range for type",
-            "numeric field overflow",
             "date/time field value out of range",
             "invalid input syntax for type",
             "invalid input value for enum",
             "a foreign key constraint fails",
-            "data too long for column",
             "doesn't have a default value",
             "not null constraint failed",
         ],
@@ -803,7 +807,7 @@ mod tests {
             ),
             (
                 r#"FATAL:  database "shop" is not currently accepting connections"#,
-                Some(LoggedError::AccessRule),
+                Some(LoggedError::ClosedDatabase),
             ),
             (
                 r#"DETAIL:  User "app" has an expired password."#,
@@ -996,6 +1000,18 @@ mod tests {
             (
                 "READONLY You can't write against a read only replica.",
                 Some(LoggedError::ReadOnlyReplica),
+            ),
+            (
+                "ERROR:  index row size 3016 exceeds btree version 4 maximum",
+                Some(LoggedError::IndexRowSize),
+            ),
+            (
+                "ERROR:  value too long for type character varying(20)",
+                Some(LoggedError::ValueTooLarge),
+            ),
+            (
+                "[error] 7#7: *9 limiting requests, excess: 5.2 by zone",
+                Some(LoggedError::RequestRate),
             ),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
             ("TypeError: fetch failed", Some(LoggedError::CallFailed)),

@@ -17,9 +17,8 @@ const PROXY_VARIABLES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"];
 // The remedies that are the same for every service
 const FOR_WEB_SERVER_LIMIT: &str = "raise worker_connections in nginx or MaxRequestWorkers in Apache, or add \
     replicas; long polls hold their connections, and so do the requests to a backend that is slow or hangs";
-const FOR_REQUEST_LIMIT: &str = "raise proxy_buffer_size and proxy_buffers for a header that is too big, or \
-    client_max_body_size for a body; limit_req and limit_conn see only the proxy's address, unless real_ip_header takes \
-    the visitor's from X-Forwarded-For";
+const FOR_REQUEST_LIMIT: &str =
+    "raise proxy_buffer_size and proxy_buffers for a header that is too big, or client_max_body_size for a body";
 const FOR_WORKER_TIMEOUT: &str = "make the slow page faster, or repair the server for which it waits; if it needs that \
     long, raise the timeout, which is --timeout in gunicorn, harakiri in uWSGI and max_execution_time in PHP";
 const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, and deploy it";
@@ -42,11 +41,10 @@ const FOR_API_FORBIDDEN: &str = "at that server's provider, check the key's perm
     addresses has the public address of each node";
 const FOR_API_QUOTA: &str = "raise the quota at that provider, or call it less often";
 const FOR_API_FAILURE: &str = "repair the server that the log names, or look at its provider's status page";
-const FOR_REFUSED_VALUE: &str = "if a valid value is too large, widen its column, as to bigint; otherwise keep the \
-    constraint, and correct the value or the row that the log names; if a column is null, restore its default, or enable \
-    the trigger that fills it; an enum gets a new value with ALTER TYPE NAME ADD VALUE; if it refuses valid dates, \
-    restore the setting DateStyle, because others may be misread; if the schema has changed on purpose, deploy the \
-    version that matches it";
+const FOR_REFUSED_VALUE: &str = "keep the constraint, and correct the value or the row that the log names; if a column \
+    is null, restore its default, or enable the trigger that fills it; an enum gets a new value with ALTER TYPE NAME \
+    ADD VALUE; if it refuses valid dates, restore the setting DateStyle, because others may be misread; if the schema \
+    has changed on purpose, deploy the version that matches it";
 const FOR_DEADLOCK: &str =
     "stop the job or session that changes the same rows; then make both lock them in the same order";
 const FOR_TRANSACTION_IDS: &str =
@@ -65,8 +63,7 @@ const FOR_LOGIN: &str = "make the password of the user that the log names match 
 const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the expiry for the user that the log names: \
     ALTER ROLE NAME VALID UNTIL 'infinity' in PostgreSQL, or ALTER USER with a new password in MySQL";
 const FOR_ACCESS_RULE: &str = "if the role may not log in, run ALTER ROLE NAME LOGIN; if the log names pg_hba.conf, \
-    admit the whole subnet of the service's network there; if the database accepts no connections, run ALTER DATABASE \
-    NAME ALLOW_CONNECTIONS true from another one, such as template1";
+    admit the whole subnet of the service's network there";
 const FOR_MISSING_DATABASE: &str = "correct the database's name in the settings, or give a renamed database its \
     name back; create it only if it is new, and restore a backup if it was dropped";
 const FOR_SCHEMA: &str = "run the migration that this version needs, or deploy the version that matches the database; \
@@ -130,10 +127,9 @@ const FOR_MISSING_PARTITION: &str = "create the partition for the row that the d
     ... PARTITION OF; then repair the job that should create partitions in advance";
 const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads or recovers its data; if it keeps \
     crashing, remove that cause; if it shuts down or waits as a standby, end that state or restart it";
-const FOR_DATABASE_LIMIT: &str = "if an index row is too large, drop that index, or replace it with a hash index; if \
-    the stack is too deep, correct the function or trigger that calls itself; otherwise make the query or the value \
-    smaller, or raise the setting that the database's log names, in the service's command if that has it, and \
-    otherwise with ALTER SYSTEM and a restart of PostgreSQL";
+const FOR_DATABASE_LIMIT: &str = "make the query or the value smaller, or raise the setting that the database's log \
+    names, in the service's command if that has it, and otherwise with ALTER SYSTEM and a reload or a restart of \
+    PostgreSQL; if the stack is too deep, correct the function or trigger that calls itself";
 const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of \
     its data directory; then run BGSAVE in redis-cli; a restart of Redis loses its data, unless that or an export has \
     succeeded";
@@ -148,6 +144,14 @@ const FOR_REDIS_LIMIT: &str = "make it smaller, or raise proto-max-bulk-len for 
     for an answer, with CONFIG SET in redis-cli and in the service's command";
 const FOR_READ_ONLY_REPLICA: &str =
     "point the program at the primary; or if this Redis should be no replica, run REPLICAOF NO ONE in redis-cli";
+const FOR_CLOSED_DATABASE: &str =
+    "run ALTER DATABASE NAME ALLOW_CONNECTIONS true from another database, such as template1";
+const FOR_INDEX_ROW_SIZE: &str =
+    "drop the index that the log names, or replace it with a hash index or one on a hash of the value";
+const FOR_VALUE_TOO_LARGE: &str = "if the value is valid, widen its column with ALTER TABLE, as to text or bigint; \
+    otherwise correct the value or the code that sends it";
+const FOR_REQUEST_RATE: &str = "these limits see only the address of Shoal's proxy, so all visitors share them; take \
+    the visitor's with set_real_ip_from and real_ip_header X-Forwarded-For, or raise the limit";
 const FOR_FAILED_CALL: &str = "read why it fails, and find the server that the failing page calls; if its answer is \
     invalid or incomplete, have its owner repair it, or the proxy in front of it";
 
@@ -158,7 +162,8 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Threads => "that no further process or thread can be started",
         LoggedError::HeapFull => "that the language's runtime has reached its own memory limit",
         LoggedError::WebServerLimit => "that the web server has reached its limit of connections",
-        LoggedError::RequestLimit => "that nginx refuses requests or answers because of their size or rate",
+        LoggedError::RequestRate => "that nginx refuses requests because of limit_req or limit_conn",
+        LoggedError::RequestLimit => "that nginx refuses requests or answers because of their size",
         LoggedError::WorkerTimeout => "that the server ends requests which take longer than its timeout",
         LoggedError::SharedMemory => "that PostgreSQL's /dev/shm is full",
         LoggedError::NoSpace => "a full disk or tmpfs",
@@ -189,6 +194,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::ApiForbidden => "that a server which it calls refuses its requests with status 403",
         LoggedError::ApiQuota => "that an API which it calls refuses further requests with status 429",
         LoggedError::ApiFailure => "that a server which it calls answers with a 5xx status",
+        LoggedError::ValueTooLarge => "that a value is too large for its column in the database",
         LoggedError::RefusedValue => "that the database refuses a value, because of a constraint or the column's type",
         LoggedError::Deadlock => "deadlocks in the database",
         LoggedError::AbortedTransaction => "that it keeps using a database transaction that has failed",
@@ -207,6 +213,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Clock => "a certificate or a token that is not valid yet, or a wrong clock",
         LoggedError::ReadTimeout => "that a server which it calls does not answer in time",
         LoggedError::ProtectedMode => "that Redis is in protected mode, and refuses other containers",
+        LoggedError::ClosedDatabase => "that the database has been closed to all connections",
         LoggedError::AccessRule => "that the database's access rules refuse the login",
         LoggedError::RedisLogin => "that Redis expects another password than the program sends",
         LoggedError::Login => "that the database rejects the user name or the password",
@@ -223,6 +230,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::MissingPartition => "that a table has no partition for a new row",
         LoggedError::DatabaseNotReady => "that the database is starting, recovering or shutting down",
         LoggedError::RedisLimit => "that a value or an answer exceeds a limit of Redis",
+        LoggedError::IndexRowSize => "that a value is too large for an index of the database",
         LoggedError::DatabaseLimit => "that a query or a value exceeds a limit of the database",
         LoggedError::LostSetup => "that a prepared statement, a script or a consumer group is lost or outdated",
         LoggedError::SaveFailed => "that Redis refuses writes, because it cannot save its data",
@@ -314,6 +322,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::EmptyLockFile => for_empty_lock_file(spec, slot),
         LoggedError::Unknown => format!("read `shoal service logs {name}`"),
         LoggedError::WebServerLimit => FOR_WEB_SERVER_LIMIT.to_owned(),
+        LoggedError::RequestRate => FOR_REQUEST_RATE.to_owned(),
         LoggedError::RequestLimit => FOR_REQUEST_LIMIT.to_owned(),
         LoggedError::WorkerTimeout => FOR_WORKER_TIMEOUT.to_owned(),
         LoggedError::SharedMemory => FOR_SHARED_MEMORY.to_owned(),
@@ -329,6 +338,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::ApiForbidden => FOR_API_FORBIDDEN.to_owned(),
         LoggedError::ApiQuota => FOR_API_QUOTA.to_owned(),
         LoggedError::ApiFailure => FOR_API_FAILURE.to_owned(),
+        LoggedError::ValueTooLarge => FOR_VALUE_TOO_LARGE.to_owned(),
         LoggedError::RefusedValue => FOR_REFUSED_VALUE.to_owned(),
         LoggedError::Deadlock => FOR_DEADLOCK.to_owned(),
         LoggedError::TransactionIds => FOR_TRANSACTION_IDS.to_owned(),
@@ -341,6 +351,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::Login => FOR_LOGIN.to_owned(),
         LoggedError::ExpiredPassword => FOR_EXPIRED_PASSWORD.to_owned(),
         LoggedError::ProtectedMode => FOR_PROTECTED_MODE.to_owned(),
+        LoggedError::ClosedDatabase => FOR_CLOSED_DATABASE.to_owned(),
         LoggedError::AccessRule => FOR_ACCESS_RULE.to_owned(),
         LoggedError::MissingDatabase => FOR_MISSING_DATABASE.to_owned(),
         LoggedError::Schema => FOR_SCHEMA.to_owned(),
@@ -370,6 +381,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::MissingPartition => FOR_MISSING_PARTITION.to_owned(),
         LoggedError::DatabaseNotReady => FOR_DATABASE_NOT_READY.to_owned(),
         LoggedError::RedisLimit => FOR_REDIS_LIMIT.to_owned(),
+        LoggedError::IndexRowSize => FOR_INDEX_ROW_SIZE.to_owned(),
         LoggedError::DatabaseLimit => FOR_DATABASE_LIMIT.to_owned(),
         LoggedError::SaveFailed => FOR_SAVE_FAILED.to_owned(),
         LoggedError::MissingPeer => FOR_MISSING_PEER.to_owned(),

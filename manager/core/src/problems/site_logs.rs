@@ -243,6 +243,7 @@ fn rules_out_restart(error: LoggedError) -> bool {
             | LoggedError::SequenceExhausted
             | LoggedError::DuplicateKey
             | LoggedError::RefusedValue
+            | LoggedError::ValueTooLarge
             | LoggedError::TransactionIds
             | LoggedError::CacheFull
             | LoggedError::MissingPartition
