@@ -684,6 +684,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "redis.exceptions.responseerror",
         ],
     ),
+    // nginx ends any other error in its configuration with the file's path.
+    (LoggedError::Configuration, &["[emerg] * in /"]),
     (
         LoggedError::Exception,
         &[
@@ -1012,6 +1014,14 @@ mod tests {
             (
                 "[error] 7#7: *9 limiting requests, excess: 5.2 by zone",
                 Some(LoggedError::RequestRate),
+            ),
+            (
+                r#"[emerg] 1#1: unexpected "}" in /etc/nginx/nginx.conf:7"#,
+                Some(LoggedError::Configuration),
+            ),
+            (
+                r#"[emerg] 1#1: host not found in upstream "api" in /etc/nginx/nginx.conf:7"#,
+                Some(LoggedError::NameLookup),
             ),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
             ("TypeError: fetch failed", Some(LoggedError::CallFailed)),

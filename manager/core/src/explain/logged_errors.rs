@@ -589,8 +589,9 @@ fn may_hold_ca(name: &str) -> bool {
 }
 
 fn for_configuration(spec: &ServiceSpec, remedy: &str) -> String {
+    let remedy = format!("{remedy}{}", paths_on_node(spec));
     if local_mounts(&spec.task).next().is_none() {
-        return remedy.to_owned();
+        return remedy;
     }
     format!(
         "{remedy}; if that file is in a volume, `shoal service run -it --entrypoint sh {}` gives you a shell there, even \
@@ -599,13 +600,17 @@ fn for_configuration(spec: &ServiceSpec, remedy: &str) -> String {
     )
 }
 
-fn for_missing_file(spec: &ServiceSpec) -> String {
+/// Returns the host's paths of the bind mounts in brackets, after a space, if they differ from those in the container.
+fn paths_on_node(spec: &ServiceSpec) -> String {
     let renamed = renamed_host_paths(spec);
-    let on_host = if renamed.is_empty() {
-        String::new()
-    } else {
-        format!(" (on the task's node, {})", name_list(renamed))
-    };
+    if renamed.is_empty() {
+        return String::new();
+    }
+    format!(" (on the task's node, {})", name_list(renamed))
+}
+
+fn for_missing_file(spec: &ServiceSpec) -> String {
+    let on_host = paths_on_node(spec);
     format!(
         "if the path that the log names is in a mount, put the file or its directory back there{on_host}; if it was deleted in the \
          container, {} brings it back; if the image lacks it, correct the image",
