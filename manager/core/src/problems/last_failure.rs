@@ -1,10 +1,11 @@
 //! Describes a service's last failed task, and chooses its fix among those of `task_fixes`.
 
-use shoal_proto::model::{Service, Task, UpdateState};
+use shoal_proto::model::{LoggedError, RevisionState, Service, StackRevision, Task, UpdateState};
 
 use super::check::sentence;
 use super::dependencies::Dependencies;
 use super::slots::{Slots, describe_failure, describe_final_exit};
+use super::spec_changes::has_other_tasks;
 use super::{rollbacks, task_fixes};
 use crate::explain::remedies;
 use crate::predicates::{last_logged_error, update_state};
@@ -58,6 +59,26 @@ impl LastFailure<'_> {
             return advice;
         }
         task_fixes::with_end_of_backoff(spec, &advice)
+    }
+
+    /// Returns whether the program rejects its configuration, although it passed an atomic release with the same settings.
+    /// The file has then changed since that release.
+    pub(super) fn follows_edited_file(&self, tables: &Tables) -> bool {
+        let spec = &self.service.spec;
+        let error = self.slots.last_failed().and_then(last_logged_error);
+        let Some(stack) = spec.stack() else { return false };
+        let has_passed = |revision: &StackRevision| {
+            let released = tables
+                .entry_named(revision.id, &spec.name)
+                .and_then(|entry| entry.after.as_deref());
+            let is_alike = released.is_some_and(|released| !has_other_tasks(released, spec));
+            is_alike && revision.policy.is_atomic && revision.state == RevisionState::Succeeded
+        };
+        error == Some(LoggedError::Configuration)
+            && tables
+                .stack_revisions(stack)
+                .iter()
+                .any(|revision| has_passed(revision))
     }
 
     /// Returns whether the task should keep running, but its restart policy does not replace it.

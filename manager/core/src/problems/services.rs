@@ -407,9 +407,12 @@ impl AvailabilityRules<'_> {
         }
         let own = reverts::reverted_image(tables, service, check.now)
             .or_else(|| rollbacks::suspected_release(tables, service, check.now));
-        let has_worked = is_job
-            && (jobs::has_completed_task(tables, service)
-                || own.as_ref().is_some_and(|own| jobs::was_cleared(tables, service, own)));
+        let has_worked = if is_job {
+            jobs::has_completed_task(tables, service)
+                || own.as_ref().is_some_and(|own| jobs::was_cleared(tables, service, own))
+        } else {
+            self.last_failure().follows_edited_file(tables)
+        };
         if (own.is_some() && !has_worked) || has_kills {
             return own;
         }

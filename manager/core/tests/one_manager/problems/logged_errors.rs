@@ -504,6 +504,24 @@ fn a_wrong_setting_in_a_volume_is_not_blamed_on_another_service_s_release() {
 }
 
 #[test]
+fn a_release_whose_task_accepted_its_configuration_is_not_blamed_for_a_later_edit() {
+    for is_atomic in [false, true] {
+        let mut swarm = Swarm::new();
+        let mut spec = on_manager(in_stack("shop", "web", service("web", 1)));
+        swarm.release(spec.clone(), false);
+        swarm.wait(1000);
+        spec.task.container.env.push("EVENTS=on".to_owned());
+        swarm.release(spec, is_atomic);
+        swarm.wait(40);
+        swarm.crashing_image = Some("web");
+        swarm.crashes_like = "logs-and-is-misconfigured";
+        swarm.wait(40);
+        let fix = &swarm.announced()[0].problem.fix;
+        assert_eq!(fix.contains("rollback"), !is_atomic, "{fix}");
+    }
+}
+
+#[test]
 fn an_exit_after_an_error_of_the_database_points_to_the_commands_of_users() {
     for (behaviour, is_of_database) in [("logs-and-cannot-write", true), ("logs-and-is-denied", false)] {
         let mut swarm = Swarm::new();
