@@ -36,7 +36,7 @@ fn all_hosts(spec: &ServiceSpec) -> Vec<&str> {
     hosts
 }
 
-fn host_in(text: &str) -> Option<&str> {
+pub(crate) fn host_in(text: &str) -> Option<&str> {
     let address = if let Some((start, rest)) = text.split_once("://") {
         let scheme = start.rsplit(['=', ':', '"', '\'']).next()?;
         if !SCHEMES.into_iter().any(|known| scheme.starts_with(known)) {

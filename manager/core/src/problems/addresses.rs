@@ -2,15 +2,27 @@
 
 use shoal_proto::model::ServiceSpec;
 
+use super::spec_changes::variable_name;
 use super::undo::service_rollback;
-use crate::named_hosts::{hosts, is_unresolved, resolves_to};
+use crate::named_hosts::{host_in, hosts, is_unresolved, resolves_to};
 use crate::store::Tables;
 
 /// Returns the cause and the fix if no service answers to one of the spec's hosts. This needs no history, which
 /// `stack rm` deletes.
 pub(super) fn unresolved(tables: &Tables, spec: &ServiceSpec) -> Option<(String, String)> {
     let host = hosts(spec).into_iter().find(|host| is_unresolved(tables, spec, host))?;
-    let cause = "Its settings name a host that is not a service on its networks.";
+    let mut entries = spec
+        .task
+        .container
+        .env
+        .iter()
+        .filter(|entry| host_in(entry) == Some(host));
+    let cause = match entries.find_map(|entry| variable_name(entry)) {
+        Some(name) => {
+            format!("Its settings name a host that is not a service on its networks, in the variable {name}.")
+        }
+        None => "Its settings name a host that is not a service on its networks.".to_owned(),
+    };
     for other in tables.services() {
         if let Some(previous) = other.previous_spec.as_deref()
             && resolves_to(tables, spec, host, previous)
@@ -23,5 +35,5 @@ pub(super) fn unresolved(tables: &Tables, spec: &ServiceSpec) -> Option<(String,
         }
     }
     let fix = "If that service or its stack was removed, run `shoal up` in the directory of its project.";
-    Some((cause.to_owned(), fix.to_owned()))
+    Some((cause, fix.to_owned()))
 }

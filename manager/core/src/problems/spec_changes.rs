@@ -197,7 +197,7 @@ fn changed_environment(old: &[String], new: &[String]) -> String {
 }
 
 /// Returns the name of a variable if it looks like one. Anything else may be a piece of a misquoted secret.
-fn variable_name(entry: &str) -> Option<&str> {
+pub(super) fn variable_name(entry: &str) -> Option<&str> {
     let (name, _) = entry.split_once('=')?;
     let is_usual = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
     (!name.is_empty() && name.bytes().all(is_usual)).then_some(name)

@@ -73,6 +73,9 @@ fn a_database_in_another_stack_is_scaled_to_zero_and_removed() {
         let reference = "data_db".to_owned();
         swarm.send(ControlRequest::RemoveService { reference });
         expect(&mut swarm, "Its settings name ", "shoal up");
+        if host == "pg" {
+            expect(&mut swarm, "in the variable URL.", "shoal up");
+        }
     }
 }
 
