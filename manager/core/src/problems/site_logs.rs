@@ -5,7 +5,7 @@ use shoal_proto::model::{LoggedError, Service, ServiceId, Timestamp};
 use super::check::{Check, sentence};
 use super::dependencies::servers_and_backends;
 use super::task_fixes::{logs_command, restart_command, server_restart};
-use super::waits::{Link, Peer, peer_at, reported_tasks};
+use super::waits::{Link, Peer, fails_alone, peer_at, reported_tasks};
 use crate::alerts::LOG_OF_TASK;
 use crate::explain::logged_errors::{describe, remedy};
 use crate::explain::remedies::in_compose_file;
@@ -78,20 +78,7 @@ pub(super) fn logged_cause(
     {
         return Some(found);
     }
-    let may_be_of_node = matches!(
-        error,
-        LoggedError::Unreachable
-            | LoggedError::ConnectionRefused
-            | LoggedError::NameLookup
-            | LoggedError::Clock
-            | LoggedError::MissingFile
-            | LoggedError::FilePermission
-            | LoggedError::NotPermitted
-            | LoggedError::ReadOnlyFiles
-    );
-    if may_be_of_node && let Some(node) = link.task.node {
-        cause += &format!(" That task runs on {}.", node_name(check.tables, node));
-    }
+    cause += &describe_node(check, link, error);
     // The log may have only an address.
     if error == LoggedError::ConnectionRefused && link.service.id == site.id && !servers.is_empty() {
         let names = servers.iter().map(|server| server.spec.name.clone()).collect();
@@ -158,6 +145,29 @@ pub(super) fn logged_cause(
         cause,
         fix,
     })
+}
+
+/// Names the task's node if that may be behind the error. Each sentence begins with a space.
+fn describe_node(check: &Check<'_>, link: Link<'_>, error: LoggedError) -> String {
+    let may_be_of_node = matches!(
+        error,
+        LoggedError::Unreachable
+            | LoggedError::ConnectionRefused
+            | LoggedError::NameLookup
+            | LoggedError::Clock
+            | LoggedError::MissingFile
+            | LoggedError::FilePermission
+            | LoggedError::NotPermitted
+            | LoggedError::ReadOnlyFiles
+    );
+    let mut text = String::new();
+    if may_be_of_node && let Some(node) = link.task.node {
+        text += &format!(" That task runs on {}.", node_name(check.tables, node));
+        if fails_alone(check.tables, check.observed, &link) {
+            text += " The tasks on other nodes show no such fault, so suspect that node first.";
+        }
+    }
+    text
 }
 
 /// Like [`logged_cause`], for the backends that the site's settings do not name. A service without a server is a worker,

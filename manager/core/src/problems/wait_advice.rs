@@ -5,12 +5,12 @@ use std::net::IpAddr;
 
 use shoal_proto::model::{PeerWait, Service, TaskLoad, short_container_id};
 
-use super::check::Check;
+use super::check::{Check, sentence};
 use super::dependencies::Dependencies;
 use super::probes::FailingProbe;
 use super::rate_limits::for_one_client;
 use super::task_fixes::{logs_command, restart_command, server_restart};
-use super::waits::{Link, Peer, chain, peer_at};
+use super::waits::{Link, Peer, chain, fails_alone, peer_at};
 use crate::alerts::{SERVER_IS_BUSY, SERVER_IS_IDLE};
 use crate::names::{node_name, task_name};
 use crate::store::Tables;
@@ -53,7 +53,7 @@ pub(super) fn activity(
     let mut fix = None;
     for link in &links {
         let Some(wait) = link.wait() else { continue };
-        let (clause, advice) = describe_wait(tables, link, wait, dependencies);
+        let (clause, advice) = describe_wait(check, link, wait, dependencies);
         causes.push(format!(
             "Task {} on {} {clause}.",
             task_name(link.task),
@@ -132,11 +132,12 @@ fn describe_server(task: &str, load: TaskLoad) -> Option<String> {
 
 /// Returns a clause that follows the task's name, and the fix.
 fn describe_wait(
-    tables: &Tables,
+    check: &Check<'_>,
     link: &Link<'_>,
     wait: PeerWait,
     dependencies: &Dependencies<'_>,
 ) -> (String, String) {
+    let tables = check.tables;
     let host = host(tables, link);
     let (symptom, address) = match wait {
         PeerWait::Connection(address) => ("gets no reply when it connects to", address),
@@ -197,6 +198,16 @@ fn describe_wait(
                 "If that server has moved, correct or remove the entry in the extra_hosts of {}, and deploy it. {}",
                 link.service.spec.name,
                 for_unreachable_address(&host)
+            ),
+        ),
+        Peer::Outside if fails_alone(tables, check.observed, link) => (
+            format!(
+                "{symptom} {address}. The tasks on other nodes show no such fault, so a firewall or a route of {host} \
+                 probably keeps the packets from that server"
+            ),
+            format!(
+                "{} The server itself may also refuse the address of {host}.",
+                sentence(&for_lost_packets(&host))
             ),
         ),
         Peer::Outside => (
@@ -270,10 +281,17 @@ fn for_silent_address(host: &str, address: IpAddr) -> String {
 
 fn for_unreachable_address(host: &str) -> String {
     format!(
-        "If other machines cannot reach it either, check that address, and start its server. Otherwise look on {host} \
-         for a rule that drops the packets or rewrites their address (NAT), with `nft list ruleset`, in the tables that \
-         are not Shoal's. `ip rule` and `ip route` show whether they are diverted, `ip neigh` shows a wrong ARP \
-         entry, and `tc -s qdisc` shows a link that is full or limited. Also check your provider's firewall."
+        "If other machines cannot reach it either, check that address, and start its server. Otherwise {}.",
+        for_lost_packets(host)
+    )
+}
+
+/// Returns sentences without the first capital and the last full stop.
+fn for_lost_packets(host: &str) -> String {
+    format!(
+        "look on {host} for a rule that drops the packets or rewrites their address (NAT), with `nft list ruleset`, in \
+         the tables that are not Shoal's. `ip rule` and `ip route` show whether they are diverted, `ip neigh` shows a \
+         wrong ARP entry, and `tc -s qdisc` shows a link that is full or limited. Also check your provider's firewall"
     )
 }
 

@@ -132,6 +132,18 @@ pub(super) fn reported_tasks<'a>(
     links.collect()
 }
 
+/// Returns whether the task logs an error, while the service's tasks on other nodes show no fault.
+pub(super) fn fails_alone(tables: &Tables, observed: &Observations, link: &Link<'_>) -> bool {
+    let links = reported_tasks(tables, observed, link.service);
+    let elsewhere = links.iter().filter(|other| other.task.node != link.task.node);
+    differs_from_all(link.activity, &Vec::from_iter(elsewhere.map(|other| other.activity)))
+}
+
+fn differs_from_all(own: &TaskActivity, others: &[&TaskActivity]) -> bool {
+    let works = |other: &&TaskActivity| other.logged_error.is_none() && other.wait.is_none();
+    own.logged_error.is_some() && !others.is_empty() && others.iter().all(works)
+}
+
 /// Looks an address up on the client's networks. It may be a task's, or a virtual IP that is translated after the socket.
 pub(super) fn peer_at<'a>(tables: &'a Tables, client: &Task, address: IpAddr) -> Peer<'a> {
     let gateway = client.node.and_then(|node| tables.node(node)?.ingress_address);
@@ -156,4 +168,38 @@ pub(super) fn peer_at<'a>(tables: &'a Tables, client: &Task, address: IpAddr) ->
         .network(attachment.network)
         .is_some_and(|network| network.spec.attachable);
     if may_be_standalone { Peer::Outside } else { Peer::Gone }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::model::{Id, TaskId};
+
+    use super::*;
+
+    fn activity(logged_error: Option<LoggedError>, wait: Option<PeerWait>) -> TaskActivity {
+        TaskActivity {
+            task: TaskId::from_random(1),
+            load: TaskLoad::Idle,
+            wait,
+            logged_error,
+            logged_since: None,
+            mount_fault: None,
+            main_client: None,
+            accepts_connections: true,
+            listens_only_on_loopback: false,
+            user_commands: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_task_fails_alone_only_if_there_are_others_and_all_of_them_work() {
+        let failing = activity(Some(LoggedError::Unreachable), None);
+        let waiting = activity(None, Some(PeerWait::NameLookup));
+        let working = activity(None, None);
+        assert!(differs_from_all(&failing, &[&working, &working]));
+        assert!(!differs_from_all(&failing, &[]));
+        assert!(!differs_from_all(&failing, &[&working, &failing]));
+        assert!(!differs_from_all(&failing, &[&waiting]));
+        assert!(!differs_from_all(&waiting, &[&working]), "a wait may be by chance");
+    }
 }
