@@ -46,7 +46,7 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
     }
     let may_use_other_files = |word: &&str| has_extension(word, "conf") || RENAMING_OPTIONS.contains(word);
     // An earlier command of a shell script may change the directory, or convert the snapshot.
-    let has_separator = |argument: &String| argument.trim().contains([';', '&', '|', '\n']);
+    let has_separator = |argument: &String| argument.trim().replace(">&", ">").contains([';', '&', '|', '\n']);
     let is_script = words.contains(&"-c") && arguments.clone().any(has_separator);
     if is_script || has_own_launcher(&words) || words.iter().any(may_use_other_files) {
         return None;
@@ -59,10 +59,16 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
 
 /// Returns whether the options go to or through an unknown program or script, which may convert the snapshot.
 fn has_own_launcher(words: &[&str]) -> bool {
-    let is_option = |word: &str| word.starts_with("--") && word != "--";
-    let before_options = words.iter().take_while(|word| !is_option(word));
-    let programs: Vec<&str> = before_options.copied().collect();
-    !programs.last().is_none_or(|last| starts_server(last)) || programs.into_iter().any(is_own_program)
+    match words.iter().rposition(|word| starts_server(word)) {
+        Some(server) => {
+            // The official script runs any other command too.
+            let next = words.get(server + 1);
+            let runs_other =
+                file_name(words[server]) == OFFICIAL_SCRIPT && next.is_some_and(|word| !word.starts_with("--"));
+            runs_other || words[..server].iter().any(|word| is_own_program(word))
+        }
+        None => !words.first().is_some_and(|word| word.starts_with("--")),
+    }
 }
 
 fn starts_server(path: &str) -> bool {
@@ -71,7 +77,7 @@ fn starts_server(path: &str) -> bool {
 }
 
 fn is_own_program(word: &str) -> bool {
-    // The argument of `env` may have a path.
+    // An option or a variable may have a path.
     if starts_server(word) || ADDED_LAUNCHERS.contains(&file_name(word)) || word.contains('=') {
         return false;
     }
@@ -129,6 +135,12 @@ mod tests {
             ("/convert-and-start.sh|redis-server|--appendonly|yes", None),
             ("/usr/local/bin/docker-entrypoint.sh|--appendonly|yes", Some("/volume")),
             ("/start|--appendonly|yes", None),
+            ("docker-entrypoint.sh|start|--appendonly|yes", None),
+            (
+                "docker-entrypoint.sh|setpriv|--reuid|redis|redis-server|--appendonly|yes",
+                Some("/volume"),
+            ),
+            ("bash|--login|-c|redis-server --appendonly yes 2>&1", Some("/volume")),
             ("nice|/convert|redis-server|--appendonly|yes", None),
             ("dash|-c|exec redis-server --appendonly yes", Some("/volume")),
             (
