@@ -123,6 +123,12 @@ pub(crate) fn request_name(method: &Method, url: &str, route_url: &str) -> Optio
     Some(format!("{method} /{}", named.join("/")))
 }
 
+/// Returns the first segment after the route's own path and any prefixes, such as `orders` for `/en/orders/7`.
+pub(crate) fn section<'a>(url: &'a str, route_url: &str) -> &'a str {
+    let mut own_segments = path_segments(url).skip(path_segments(route_url).count());
+    own_segments.find(|segment| !is_prefix(segment)).unwrap_or_default()
+}
+
 /// Returns whether the request writes to a path without an ID, such as `POST /api/orders`.
 pub(crate) fn writes_to_fixed_path(method: &Method, url: &str, route_url: &str) -> bool {
     let own_segments = path_segments(url).skip(path_segments(route_url).count());

@@ -11,7 +11,7 @@ use hyper::{Method, StatusCode};
 use crate::acceptance::{Acceptance, Audience};
 use crate::limits::{ABANDONED_AFTER, ABANDONED_IN_A_ROW, KNOWN_PATHS_MAX, PAGE_KEPT_FOR, SILENCE_BEFORE_REQUEST};
 
-/// The hash of a method and a URL without its query.
+/// The hash of a method, and of a URL without its query or a section of pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PathId(u64);
 

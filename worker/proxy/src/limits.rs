@@ -117,7 +117,7 @@ pub(crate) const ABANDONED_IN_SILENCE_AFTER: Duration = Duration::from_millis(1_
 /// [`ABANDONED_IN_SILENCE_AFTER`].
 pub(crate) const ABANDONED_IN_A_ROW: u32 = 3;
 /// The paths that are remembered for each route, to notice when they begin to hang or to refuse everyone. Forms and
-/// scripts have this many, and so do pages. Each takes about 200 bytes.
+/// scripts have this many, and so do the sections of pages. Each takes about 200 bytes.
 pub(crate) const KNOWN_PATHS_MAX: u64 = 64;
 
 /// A path's refusals can count as failures once it has accepted this many requests, with no longer pause since.

@@ -12,8 +12,8 @@ use hyper::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::model::{ConnectFault, FailureKind, FailureSummary};
 
-use crate::acceptance::{Acceptance, Audience};
-use crate::failures::{Failure, Failures, request_name, writes_to_fixed_path};
+use crate::acceptance::Audience;
+use crate::failures::{Failure, Failures, request_name, section, writes_to_fixed_path};
 use crate::known_paths::{KnownPaths, PathId};
 use crate::limits::{
     ABANDONED_AFTER, ABANDONED_IN_SILENCE_AFTER, FORM_BYTES_MAX, LATENCY_BOUNDS_MS, LONG_POLL_TIMEOUT, RECENT_REQUESTS,
@@ -81,10 +81,9 @@ pub(crate) struct Counters {
     latest: Mutex<VecDeque<(Instant, bool)>>,
     /// It stays empty in a task's counters.
     known_paths: Mutex<KnownPaths>,
-    /// The same for the pages that browsers load. They are kept apart, so that they displace no form.
-    known_pages: Mutex<KnownPaths>,
-    /// How those pages have answered as a whole. On a site with many, no single one may be in steady use.
-    all_pages: Mutex<Option<Acceptance>>,
+    /// The same for the pages that browsers load. They are judged by [`section`], because on a site with many pages no
+    /// single one may be in steady use.
+    known_sections: Mutex<KnownPaths>,
     pub(crate) failures: Mutex<Failures>,
 }
 
@@ -260,14 +259,18 @@ impl Record {
     /// Records a task's answer to a page, a form or a script.
     fn add_answer_of_path(&self, status: StatusCode, time: Duration) {
         let Some(route) = &self.route else { return };
-        let (paths, audience) = if self.patience == Patience::AsBefore || !self.method.is_safe() {
-            (&route.known_paths, Audience::Callers)
+        let (paths, name, audience) = if self.patience == Patience::AsBefore || !self.method.is_safe() {
+            (&route.known_paths, self.url.as_str(), Audience::Callers)
         } else if self.patience == Patience::Short {
-            (&route.known_pages, Audience::Readers)
+            (
+                &route.known_sections,
+                section(&self.url, &route.name),
+                Audience::Readers,
+            )
         } else {
             return;
         };
-        let id = PathId::new(&self.method, &self.url);
+        let id = PathId::new(&self.method, name);
         let now = self.start + time;
         let mut paths = lock(paths);
         paths.add_answer(id, time, now);
@@ -275,13 +278,8 @@ impl Record {
         if status == StatusCode::NOT_FOUND && !writes_to_fixed_path(&self.method, &self.url, &route.name) {
             return;
         }
-        let mut refuses_everyone = paths.add_status(id, status, self.client, audience, now);
+        let refuses_everyone = paths.add_status(id, status, self.client, audience, now);
         drop(paths);
-        if audience == Audience::Readers {
-            let mut all_pages = lock(&route.all_pages);
-            let all_pages = all_pages.get_or_insert_with(|| Acceptance::new(now));
-            refuses_everyone |= all_pages.observe(status, self.client, audience, now);
-        }
         if refuses_everyone {
             route.refused.fetch_add(1, Relaxed);
             self.add_failure(FailureKind::Status(status.as_u16()), time);
@@ -463,15 +461,15 @@ mod tests {
     }
 
     #[test]
-    fn a_site_that_refuses_all_its_pages_fails_although_none_is_popular() {
-        let route = Counters::new("web", "https://a.test".to_owned());
-        for status in [StatusCode::OK, StatusCode::BAD_REQUEST] {
-            for number in 1..=27 {
+    fn pages_are_judged_by_their_section() {
+        for (refused_section, expected) in [("product", 8), ("admin", 0)] {
+            let route = Counters::new("web", "https://a.test".to_owned());
+            let get = |section: &str, number: u8, status: StatusCode| {
                 let record = Record {
                     start: Instant::now(),
                     client: IpAddr::from([192, 0, 2, number]),
                     method: Method::GET,
-                    url: format!("https://a.test/product/{number}"),
+                    url: format!("https://a.test/{section}/{number}"),
                     page: None,
                     is_own_script: false,
                     patience: Patience::Short,
@@ -480,9 +478,16 @@ mod tests {
                     failed: Vec::new(),
                 };
                 record.count(status, Duration::ZERO);
+            };
+            for number in 1..=27 {
+                get("product", number, StatusCode::OK);
             }
+            for number in 1..=27 {
+                get(refused_section, number, StatusCode::FORBIDDEN);
+                get("news", number, StatusCode::OK);
+            }
+            assert_eq!(route.read().unwrap().refused, expected, "{refused_section}");
         }
-        assert_eq!(route.read().unwrap().refused, 8);
     }
 
     #[test]
