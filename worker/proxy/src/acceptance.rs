@@ -71,13 +71,14 @@ impl Acceptance {
         if self.refused_clients.len() < REFUSED_CLIENTS_MIN && !self.refused_clients.contains(&client) {
             self.refused_clients.push(client);
         }
-        self.is_failing = self.has_refused_many(audience, now) && self.credit >= ACCEPTANCE_CREDIT_MIN;
+        self.is_failing = self.has_refused_many(status, audience, now) && self.credit >= ACCEPTANCE_CREDIT_MIN;
         self.is_failing
     }
 
-    fn has_refused_many(&self, audience: Audience, now: Instant) -> bool {
+    fn has_refused_many(&self, status: StatusCode, audience: Audience, now: Instant) -> bool {
         let is_lasting = now.duration_since(self.accepted_at) >= PAGE_REFUSED_FOR;
-        let clients_min = if audience == Audience::Readers && is_lasting {
+        let may_be_expired_session = status == StatusCode::UNAUTHORIZED;
+        let clients_min = if audience == Audience::Readers && is_lasting && !may_be_expired_session {
             PAGE_REFUSED_CLIENTS_MIN
         } else {
             REFUSED_CLIENTS_MIN
@@ -149,6 +150,18 @@ mod tests {
         let working = ".".repeat(10);
         assert_eq!(failures(&(working.clone() + &"abc".repeat(8)), Audience::Readers), 5);
         assert_eq!(failures(&(working + &"ab".repeat(50)), Audience::Readers), 0);
+    }
+
+    #[test]
+    fn three_pages_that_reload_with_expired_sessions_are_no_failure() {
+        let mut now = Instant::now();
+        let mut page = Acceptance::new(now);
+        for status in [StatusCode::OK, StatusCode::UNAUTHORIZED] {
+            for client in [1, 2, 3].repeat(50) {
+                now += Duration::from_secs(10);
+                assert!(!page.observe(status, IpAddr::from([192, 0, 2, client]), Audience::Readers, now));
+            }
+        }
     }
 
     #[test]
