@@ -164,7 +164,7 @@ fn describe_node(check: &Check<'_>, link: Link<'_>, error: LoggedError) -> Strin
     if may_be_of_node && let Some(node) = link.task.node {
         text += &format!(" That task runs on {}.", node_name(check.tables, node));
         if fails_alone(check.tables, check.observed, &link) {
-            text += " The tasks on other nodes show no such fault, so suspect that node first.";
+            text += " The tasks on other nodes show no such fault, so if they do the same work, suspect that node.";
         }
     }
     text

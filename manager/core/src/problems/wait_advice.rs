@@ -202,11 +202,11 @@ fn describe_wait(
         ),
         Peer::Outside if fails_alone(tables, check.observed, link) => (
             format!(
-                "{symptom} {address}. The tasks on other nodes show no such fault, so a firewall or a route of {host} \
-                 probably keeps the packets from that server"
+                "{symptom} {address}. The tasks on other nodes show no such fault. If they make that call too, a \
+                 firewall or a route of {host} keeps the packets from that server; otherwise it may be down"
             ),
             format!(
-                "{} The server itself may also refuse the address of {host}.",
+                "{} If other machines cannot reach that server either, check its address, and start it.",
                 sentence(&for_lost_packets(&host))
             ),
         ),
