@@ -22,6 +22,8 @@ pub enum LoggedError {
     WorkerTimeout,
     SharedMemory,
     NoSpace,
+    /// The error EFBIG.
+    FileSize,
     ReadOnlyFiles,
     FilePermission,
     /// The error EPERM, which a missing capability or an immutable file causes.

@@ -52,6 +52,16 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "database or disk is full",
         ],
     ),
+    // Not the C library's text alone, with which programs also refuse an upload.
+    (
+        LoggedError::FileSize,
+        &[
+            "[errno 27] file too large",
+            "efbig: ",
+            "write *: file too large",
+            "file size limit exceeded (core",
+        ],
+    ),
     (
         LoggedError::ReadOnlyFiles,
         &["read-only file system", "no usable temporary directory"],
@@ -1023,6 +1033,8 @@ mod tests {
                 r#"[emerg] 1#1: host not found in upstream "api" in /etc/nginx/nginx.conf:7"#,
                 Some(LoggedError::NameLookup),
             ),
+            ("OSError: [Errno 27] File too large", Some(LoggedError::FileSize)),
+            ("MulterError: File too large", Some(LoggedError::Exception)),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
             ("TypeError: fetch failed", Some(LoggedError::CallFailed)),
             (

@@ -167,6 +167,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::WorkerTimeout => "that the server ends requests which take longer than its timeout",
         LoggedError::SharedMemory => "that PostgreSQL's /dev/shm is full",
         LoggedError::NoSpace => "a full disk or tmpfs",
+        LoggedError::FileSize => "that a file has reached the largest size that it may have",
         LoggedError::ReadOnlyFiles => "a write to a read-only file system",
         LoggedError::FilePermission => "a denied permission",
         LoggedError::NotPermitted => "an operation that the kernel does not permit",
@@ -301,6 +302,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::Threads => for_threads(spec, &restart),
         LoggedError::HeapFull => for_full_heap(&restart),
         LoggedError::NoSpace => for_no_space(name),
+        LoggedError::FileSize => for_file_size(spec),
         LoggedError::ReadOnlyFiles => for_read_only_files(spec).to_owned(),
         LoggedError::LocalAddress => for_local_address(&restart),
         LoggedError::MissingVariable => for_missing_variable(spec),
@@ -661,6 +663,21 @@ fn more_open_files(spec: &ServiceSpec, restart: &str) -> String {
     )
 }
 
+fn for_file_size(spec: &ServiceSpec) -> String {
+    let mut ulimits = spec.task.container.ulimits.iter();
+    let Some(limit) = ulimits.find(|limit| limit.name == "fsize" && limit.soft >= 0) else {
+        return "split or rotate that file, or move it to a file system that allows larger ones; also look for ulimit -f in \
+                the program's scripts"
+            .to_owned();
+    };
+    format!(
+        "the service's ulimit fsize allows {} bytes, so lift it with `shoal service update --ulimit-add fsize=-1 {}`{}",
+        limit.soft,
+        spec.name,
+        in_compose_file(spec, "ulimits.fsize", "-1")
+    )
+}
+
 fn for_data_in_use(spec: &ServiceSpec) -> String {
     let name = &spec.name;
     let other_server = "give this service its own volume, or stop the other container that mounts it";
@@ -693,7 +710,7 @@ fn for_read_only_files(spec: &ServiceSpec) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use shoal_proto::model::{FileTarget, Id, Mount, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef};
+    use shoal_proto::model::{FileTarget, Id, Mount, SecretOrConfigId, SecretOrConfigKind, SecretOrConfigRef, Ulimit};
 
     use super::*;
 
@@ -729,6 +746,22 @@ mod tests {
         assert!(advice.contains("proxy in the service's http_proxy: "), "{advice}");
         assert!(!advice.contains("hunter2"), "{advice}");
         assert!(!remedy(&spec, 1, LoggedError::Schema).contains("proxy"));
+    }
+
+    #[test]
+    fn a_file_that_is_too_large_points_to_the_service_s_ulimit() {
+        let mut spec = ServiceSpec::default();
+        assert!(!remedy(&spec, 1, LoggedError::FileSize).contains("--ulimit-add"));
+        spec.task.container.ulimits.push(Ulimit {
+            name: "fsize".to_owned(),
+            soft: 1024,
+            hard: 1024,
+        });
+        let advice = remedy(&spec, 1, LoggedError::FileSize);
+        assert!(
+            advice.contains("allows 1024 bytes") && advice.contains("fsize=-1"),
+            "{advice}"
+        );
     }
 
     #[test]
