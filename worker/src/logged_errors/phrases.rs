@@ -399,6 +399,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "http error 302",
             "http error 307",
             "http error 308",
+            "failed with status code 301",
+            "failed with status code 302",
             "httperror 307",
             "httperror 308",
             "error: unexpected redirect",
@@ -653,6 +655,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "unpicklingerror",
             "z_data_error",
             "badgzipfile",
+            "compressed file ended before",
             "while decompressing data",
         ],
     ),
@@ -1035,6 +1038,14 @@ mod tests {
             ),
             ("OSError: [Errno 27] File too large", Some(LoggedError::FileSize)),
             ("MulterError: File too large", Some(LoggedError::Exception)),
+            (
+                "EOFError: Compressed file ended before the end-of-stream marker",
+                Some(LoggedError::ParseError),
+            ),
+            (
+                "AxiosError: Request failed with status code 302",
+                Some(LoggedError::RedirectLoop),
+            ),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
             ("TypeError: fetch failed", Some(LoggedError::CallFailed)),
             (
