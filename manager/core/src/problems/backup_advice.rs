@@ -51,9 +51,10 @@ const ALLOW_DELETION: &str = "restic could not delete its lock. The storage, and
 /// The words with which restic reports that the password opens a key which does not fit the repository.
 const FOREIGN_KEY: &str = "config or key ";
 
-const MOVE_KEY: &str = "That key may be left over from an interrupted creation of the repository. If the repository's \
-    directory keys has another file, move the named one out of it. Otherwise put back intact copies of the key and of \
-    the file config.";
+const MOVE_KEY: &str = "First check that the repository's address still leads to the storage, because a web page in its \
+    place can give this error too. That key may be left over from an interrupted creation of the repository. If the \
+    repository's directory keys has another file, move the named one out of it, and keep it. Otherwise put back \
+    intact copies of the key and of the file config.";
 
 /// The error of restic's JSON decoder for HTML.
 const WEB_PAGE: &str = "invalid character '<'";

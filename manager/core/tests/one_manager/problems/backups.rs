@@ -96,7 +96,7 @@ fn the_advice_follows_the_storage_s_answer() {
         ),
         (
             "config or key 8c43a65e is damaged: ciphertext verification failed",
-            "That key may be left over",
+            "First check that the repository's address still leads to the storage",
         ),
         (
             "dial tcp: lookup backups: no such host",
