@@ -59,26 +59,21 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
 
 /// Returns whether the options go to or through an unknown program or script, which may convert the snapshot.
 fn has_own_launcher(words: &[&str]) -> bool {
-    match words.iter().rposition(|word| starts_server(word)) {
-        Some(server) => {
-            // The official script runs any other command too.
-            let next = words.get(server + 1);
-            let runs_other =
-                file_name(words[server]) == OFFICIAL_SCRIPT && next.is_some_and(|word| !word.starts_with("--"));
-            runs_other || words[..server].iter().any(|word| is_own_program(word))
-        }
-        None => !words.first().is_some_and(|word| word.starts_with("--")),
+    let server = words.iter().position(|word| SERVERS.contains(&file_name(word)));
+    if let Some(server) = server {
+        return words[..server].iter().any(|word| is_own_program(word));
     }
-}
-
-fn starts_server(path: &str) -> bool {
-    let name = file_name(path);
-    name == OFFICIAL_SCRIPT || SERVERS.contains(&name)
+    // The official script starts the server if it gets only options, and otherwise runs its arguments.
+    let script = words.iter().position(|word| file_name(word) == OFFICIAL_SCRIPT);
+    let (launchers, arguments) = words.split_at(script.map_or(0, |script| script + 1));
+    let has_only_options = arguments.first().is_some_and(|word| word.starts_with("--"));
+    !has_only_options || launchers.iter().any(|word| is_own_program(word))
 }
 
 fn is_own_program(word: &str) -> bool {
+    let name = file_name(word);
     // An option or a variable may have a path.
-    if starts_server(word) || ADDED_LAUNCHERS.contains(&file_name(word)) || word.contains('=') {
+    if name == OFFICIAL_SCRIPT || ADDED_LAUNCHERS.contains(&name) || word.contains('=') {
         return false;
     }
     let is_outside_system = word
@@ -135,6 +130,10 @@ mod tests {
             ("/convert-and-start.sh|redis-server|--appendonly|yes", None),
             ("/usr/local/bin/docker-entrypoint.sh|--appendonly|yes", Some("/volume")),
             ("/start|--appendonly|yes", None),
+            (
+                "redis-server|--dir|/data|--appendonly|yes|--syslog-ident|redis-server",
+                Some("/volume"),
+            ),
             ("docker-entrypoint.sh|start|--appendonly|yes", None),
             (
                 "docker-entrypoint.sh|setpriv|--reuid|redis|redis-server|--appendonly|yes",
