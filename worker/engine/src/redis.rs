@@ -33,8 +33,9 @@ const ADDED_LAUNCHERS: [&str; 5] = ["gosu", "su-exec", "tini", "tini-static", "d
 pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<PathBuf> {
     // A shell gets the whole command as one argument.
     let arguments = config.entrypoint.iter().chain(&config.cmd).flatten();
-    let words = arguments.clone().flat_map(|argument| argument.split_whitespace());
-    let words: Vec<&str> = words.map(|word| word.trim_matches(['"', '\''])).collect();
+    let words = arguments.clone().flat_map(|argument| argument.split(is_word_boundary));
+    let mut words: Vec<&str> = words.map(|word| word.trim_matches(['"', '\''])).collect();
+    words.retain(|word| !word.is_empty());
     let value_of = |option: &str| {
         words
             .windows(2)
@@ -46,8 +47,7 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
     }
     let may_use_other_files = |word: &&str| has_extension(word, "conf") || RENAMING_OPTIONS.contains(word);
     // An earlier command of a shell script may change the directory, or convert the snapshot.
-    let has_separator = |argument: &String| argument.trim().replace(">&", ">").contains([';', '&', '|', '\n']);
-    let is_script = words.contains(&"-c") && arguments.clone().any(has_separator);
+    let is_script = words.contains(&"-c") && arguments.clone().any(|argument| has_several_commands(argument));
     if is_script || has_own_launcher(&words) || words.iter().any(may_use_other_files) {
         return None;
     }
@@ -55,6 +55,25 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
     let directory = working_directory.join(value_of("--dir").unwrap_or_default());
     let (mount, path) = on_host(&directory, mounts)?;
     mount.writable.then_some(path)
+}
+
+fn is_word_boundary(letter: char) -> bool {
+    letter.is_whitespace() || "<>&".contains(letter)
+}
+
+/// Returns whether a shell script has a separator that is neither quoted nor part of a redirection.
+fn has_several_commands(script: &str) -> bool {
+    let script = script.trim().replace(">&", ">").replace("&>", ">").replace("<&", "<");
+    let mut open_quote = None;
+    for letter in script.chars() {
+        match open_quote {
+            Some(quote) if letter == quote => open_quote = None,
+            None if letter == '"' || letter == '\'' => open_quote = Some(letter),
+            None if ";&|\n".contains(letter) => return true,
+            Some(_) | None => {}
+        }
+    }
+    false
 }
 
 /// Returns whether the options go to or through an unknown program or script, which may convert the snapshot.
@@ -130,6 +149,15 @@ mod tests {
             ("/convert-and-start.sh|redis-server|--appendonly|yes", None),
             ("/usr/local/bin/docker-entrypoint.sh|--appendonly|yes", Some("/volume")),
             ("/start|--appendonly|yes", None),
+            (
+                "bash|-c|exec redis-server --appendonly yes &>/data/log",
+                Some("/volume"),
+            ),
+            ("sh|-c|redis-server --appendonly yes>/dev/null <&-", Some("/volume")),
+            (
+                "sh|-c|redis-server --appendonly yes --requirepass 'a&b;c'",
+                Some("/volume"),
+            ),
             (
                 "redis-server|--dir|/data|--appendonly|yes|--syslog-ident|redis-server",
                 Some("/volume"),
