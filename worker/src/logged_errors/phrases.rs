@@ -401,6 +401,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "http error 308",
             "failed with status code 301",
             "failed with status code 302",
+            "failed with status code 307",
+            "failed with status code 308",
             "httperror 307",
             "httperror 308",
             "error: unexpected redirect",
