@@ -96,6 +96,11 @@ impl LastFailure<'_> {
         if is_routed(tables, service) && task.status.exit.is_some() && last_logged_error(task).is_none() {
             advice = format!("{advice} {}", task_fixes::for_fatal_request(&service.spec.name));
         }
+        let may_be_worker =
+            !service.spec.mode.is_job() && tables.route_spec(service.id).is_none() && !servers.is_empty();
+        if may_be_worker && last_logged_error(task).is_none() && task.status.exit.is_some_and(|exit| exit.code == 1) {
+            advice += " If it reads a queue, one bad message may end it at each start; then set the first one aside.";
+        }
         let further = [remedies::more_processes(&service.spec), for_failing_slot(tables, task)];
         for remedy in further.into_iter().flatten() {
             advice = format!("{advice} {}", sentence(&remedy));
