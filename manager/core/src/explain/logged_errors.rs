@@ -106,8 +106,9 @@ const FOR_CLOCK: &str = "correct the clock of the task's node or of that server,
 const FOR_READ_TIMEOUT: &str = "repair the server that the failing page calls, or look at its provider's status page; \
     if it is only slow, raise the program's timeout; if only large answers fail, the network drops large packets, so \
     test the path's MTU on the task's node, with tracepath and that server's address";
-const FOR_PRELOADED_LIBRARY: &str = "use an image that has that library, or correct shared_preload_libraries, which is \
-    in the service's command, in postgresql.conf, or after ALTER SYSTEM in postgresql.auto.conf";
+const FOR_PRELOADED_LIBRARY: &str = "use an image that has that library, or correct shared_preload_libraries or \
+    session_preload_libraries, and restart the database; the setting is in the service's command, in postgresql.conf, \
+    or after ALTER SYSTEM in postgresql.auto.conf";
 const FOR_DAMAGED_INDEX: &str = "rebuild the index that the log names with REINDEX INDEX in psql, which loses no data; \
     then check the database's disk";
 const FOR_API_REFUSAL: &str = "look up the status in the log, and that provider's notices: 404 or 410 means a wrong \
