@@ -505,6 +505,7 @@ fn for_empty_lock_file(spec: &ServiceSpec, slot: u64) -> String {
 
 fn for_unreachable_server(spec: &ServiceSpec, restart: &str) -> String {
     let mut advice = "check that the server is up and still has that address".to_owned();
+    advice += "; if getent hosts shows only an IPv6 address for its name, it needs an A record, or the task needs IPv6";
     if !spec.task.container.hosts.is_empty() {
         advice += "; if it has moved, correct the service's extra_hosts";
     }
