@@ -7,7 +7,7 @@ use super::dependencies::servers_and_backends;
 use super::task_fixes::{logs_command, restart_command, server_restart};
 use super::waits::{Link, Peer, fails_alone, peer_at, reported_tasks};
 use crate::alerts::LOG_OF_TASK;
-use crate::explain::logged_errors::{describe, remedy};
+use crate::explain::logged_errors::{describe, hidden_files, remedy};
 use crate::explain::remedies::in_compose_file;
 use crate::limits::DAMAGE_CLEAN_LOG;
 use crate::named_hosts::has_only_internal_networks;
@@ -77,6 +77,12 @@ pub(super) fn logged_cause(
         && let Some(found) = server_on_loopback(check, servers, &cause)
     {
         return Some(found);
+    }
+    // Only a release brings a new image.
+    if onset.is_none()
+        && let Some(hint) = hidden_files(&link.service.spec, error)
+    {
+        cause = format!("{cause} {hint}");
     }
     cause += &describe_node(check, link, error);
     // The log may have only an address.
