@@ -130,9 +130,10 @@ pub(crate) const ACCEPTANCE_CREDIT_MAX: u32 = 20;
 /// Fewer refusals in a row, or fewer clients, may only have mistyped passwords or expired sessions.
 pub(crate) const REFUSALS_MIN: u32 = 20;
 pub(crate) const REFUSED_CLIENTS_MIN: usize = 5;
-/// A page needs fewer clients once it has accepted nobody for this long. A small site's visitors are spread over several
-/// proxies. Two may only be dashboards that reload themselves with expired sessions.
+/// The lower threshold for pages, because a small site's visitors are spread over several proxies. Two clients may only
+/// be dashboards that reload with expired sessions.
 pub(crate) const PAGE_REFUSED_CLIENTS_MIN: usize = 3;
+/// That threshold applies once a page has had no successful response for this long.
 pub(crate) const PAGE_REFUSED_FOR: Duration = Duration::from_mins(1);
 
 /// The largest body of a form whose visitor waits for the task, and not for the upload. It takes about two seconds on a

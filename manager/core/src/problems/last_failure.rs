@@ -50,7 +50,7 @@ impl LastFailure<'_> {
         if self.is_final(tables, task) {
             return task_fixes::with_restart(spec, task, &advice);
         }
-        // Jobs and paused updates have their own ways to go on.
+        // The rules for jobs and paused updates add their own commands for a retry.
         let is_paused = matches!(
             update_state(self.service),
             Some(UpdateState::Paused | UpdateState::RollbackPaused)
