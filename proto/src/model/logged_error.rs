@@ -85,7 +85,7 @@ pub enum LoggedError {
     ApiFailure,
     /// Any other 4xx status.
     ApiRefusal,
-    RedirectLoop,
+    UnfollowedRedirect,
     MailRefused,
     /// Any other error of an HTTP client.
     CallFailed,

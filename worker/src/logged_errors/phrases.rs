@@ -390,7 +390,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (
-        LoggedError::RedirectLoop,
+        LoggedError::UnfollowedRedirect,
         &[
             "toomanyredirects",
             "redirect count exceeded",
@@ -904,7 +904,7 @@ mod tests {
             ("HTTPError: HTTP Error 410: Gone", Some(LoggedError::ApiRefusal)),
             (
                 "HTTPError: HTTP Error 308: Permanent Redirect",
-                Some(LoggedError::RedirectLoop),
+                Some(LoggedError::UnfollowedRedirect),
             ),
             (
                 "PHP Fatal error:  Allowed memory size of 8 bytes exhausted",
@@ -929,7 +929,7 @@ mod tests {
             ("HTTPError: HTTP Error 429: Slow down", Some(LoggedError::ApiQuota)),
             (
                 "HTTP Error 302: The HTTP server returned a redirect error that would lead to an infinite loop.",
-                Some(LoggedError::RedirectLoop),
+                Some(LoggedError::UnfollowedRedirect),
             ),
             (
                 "SSLCertVerificationError: certificate verify failed: certificate is not yet valid",
@@ -1046,7 +1046,7 @@ mod tests {
             ),
             (
                 "AxiosError: Request failed with status code 302",
-                Some(LoggedError::RedirectLoop),
+                Some(LoggedError::UnfollowedRedirect),
             ),
             ("KeyError: 'price'", Some(LoggedError::Exception)),
             ("TypeError: fetch failed", Some(LoggedError::CallFailed)),

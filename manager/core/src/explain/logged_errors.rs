@@ -115,8 +115,8 @@ const FOR_API_REFUSAL: &str = "look up the status in the log, and that provider'
     URL or a retired API, 402 an unpaid account, 405 often a redirect that has turned POST into GET, and 400 or 422 a \
     request that it no longer accepts; then correct the account, the URL or the request; also check that its name \
     resolves to that server, and not to another, such as this swarm";
-const FOR_REDIRECT_LOOP: &str = "see with curl -i where the URL that it calls leads; if the API has moved, give the \
-    program the new URL, and deploy it; if the redirect is a mistake or a loop, have that server's owner correct it";
+const FOR_UNFOLLOWED_REDIRECT: &str = "see with curl -i where the URL that it calls leads; if the API has moved, give \
+    the program the new URL, and deploy it; if the redirect is a mistake or a loop, have that server's owner correct it";
 const FOR_MAIL_REFUSED: &str = "do what the mail server's reply in the log demands: that may be STARTTLS or a login \
     in the program's mail settings, or a change of the sender's address, its domain or the account at that provider";
 const FOR_QUERY_MISMATCH: &str = "undo or complete the last change of the schema, so that the type, function, \
@@ -189,7 +189,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::Encoding => "data in another character encoding than it expects, or compressed data",
         LoggedError::Exception => "an exception",
         LoggedError::ApiRefusal => "that a server which it calls refuses its requests with a 4xx status",
-        LoggedError::RedirectLoop => "that a server which it calls answers with a redirect that it cannot follow",
+        LoggedError::UnfollowedRedirect => "that a server which it calls sends a redirect that it cannot follow",
         LoggedError::CallFailed => "that a call to another server fails",
         LoggedError::MailRefused => "that a mail server refuses its messages",
         LoggedError::ApiKey => "that a server which it calls rejects its API key, token or password",
@@ -376,7 +376,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::Clock => FOR_CLOCK.to_owned(),
         LoggedError::ReadTimeout => FOR_READ_TIMEOUT.to_owned(),
         LoggedError::ApiRefusal => FOR_API_REFUSAL.to_owned(),
-        LoggedError::RedirectLoop => FOR_REDIRECT_LOOP.to_owned(),
+        LoggedError::UnfollowedRedirect => FOR_UNFOLLOWED_REDIRECT.to_owned(),
         LoggedError::CallFailed => FOR_FAILED_CALL.to_owned(),
         LoggedError::MailRefused => FOR_MAIL_REFUSED.to_owned(),
         LoggedError::QueryMismatch => FOR_QUERY_MISMATCH.to_owned(),

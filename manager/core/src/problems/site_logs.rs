@@ -263,7 +263,7 @@ fn rules_out_restart(error: LoggedError) -> bool {
             | LoggedError::TransactionIds
             | LoggedError::CacheFull
             | LoggedError::MissingPartition
-            | LoggedError::RedirectLoop
+            | LoggedError::UnfollowedRedirect
             | LoggedError::ApiRefusal
     )
 }
