@@ -342,6 +342,22 @@ pub(crate) fn micros(time: Duration) -> u64 {
 mod tests {
     use super::*;
 
+    /// Returns a request for a page of this route, which a task has taken.
+    fn page_request(route: &Arc<Counters>) -> Record {
+        Record {
+            start: Instant::now(),
+            client: IpAddr::from([192, 0, 2, 1]),
+            method: Method::GET,
+            url: String::new(),
+            page: None,
+            is_own_script: false,
+            patience: Patience::Short,
+            route: Some(route.clone()),
+            task: Some(Counters::new("web", "task".to_owned())),
+            failed: Vec::new(),
+        }
+    }
+
     #[test]
     fn a_form_is_as_urgent_as_a_page_unless_it_is_an_upload() {
         for (accept, length, patience) in [
@@ -367,15 +383,9 @@ mod tests {
             headers.insert(ACCEPT, accept.parse().unwrap());
             Record {
                 start: first_start + Duration::from_secs(second),
-                client: IpAddr::from([192, 0, 2, 1]),
-                method: Method::GET,
-                url: String::new(),
-                page: None,
-                is_own_script: false,
                 patience: Patience::of(&Method::GET, &headers, timeout),
-                route: Some(route.clone()),
                 task: Some(task.clone()),
-                failed: Vec::new(),
+                ..page_request(&route)
             }
         };
         request("text/html", None, 0).count(StatusCode::OK, Duration::from_millis(5));
@@ -403,15 +413,11 @@ mod tests {
         let first_start = Instant::now();
         let post = |path: &str, second: u64| Record {
             start: first_start + Duration::from_secs(second),
-            client: IpAddr::from([192, 0, 2, 1]),
             method: Method::POST,
             url: format!("https://a.test{path}"),
-            page: None,
-            is_own_script: false,
             patience: Patience::of(&Method::POST, &HeaderMap::new(), None),
-            route: Some(route.clone()),
             task: Some(task.clone()),
-            failed: Vec::new(),
+            ..page_request(&route)
         };
         let left = StatusCode::from_u16(CLIENT_LEFT).unwrap();
         post("/order", 0).count(StatusCode::CREATED, Duration::from_millis(5));
@@ -436,16 +442,10 @@ mod tests {
             for status in [StatusCode::SEE_OTHER, refusal] {
                 for client in 1..=27 {
                     let record = Record {
-                        start: Instant::now(),
                         client: IpAddr::from([192, 0, 2, client]),
                         method: method.clone(),
                         url: "https://a.test/order".to_owned(),
-                        page: None,
-                        is_own_script: false,
-                        patience: Patience::Short,
-                        route: Some(route.clone()),
-                        task: Some(Counters::new("web", "task".to_owned())),
-                        failed: Vec::new(),
+                        ..page_request(&route)
                     };
                     record.count(status, Duration::ZERO);
                 }
@@ -466,16 +466,9 @@ mod tests {
             let route = Counters::new("web", "https://a.test".to_owned());
             let get = |section: &str, number: u8, status: StatusCode| {
                 let record = Record {
-                    start: Instant::now(),
                     client: IpAddr::from([192, 0, 2, number]),
-                    method: Method::GET,
                     url: format!("https://a.test/{section}/{number}"),
-                    page: None,
-                    is_own_script: false,
-                    patience: Patience::Short,
-                    route: Some(route.clone()),
-                    task: Some(Counters::new("web", "task".to_owned())),
-                    failed: Vec::new(),
+                    ..page_request(&route)
                 };
                 record.count(status, Duration::ZERO);
             };
@@ -499,16 +492,10 @@ mod tests {
         ] {
             let route = Counters::new("web", "https://a.test".to_owned());
             let record = Record {
-                start: Instant::now(),
-                client: IpAddr::from([192, 0, 2, 1]),
-                method: Method::GET,
-                url: String::new(),
                 page: Some((PageId::new("a.test", "/app.js", None), Arc::default())),
                 is_own_script,
                 patience: Patience::Unknown,
-                route: Some(route.clone()),
-                task: Some(Counters::new("web", "task".to_owned())),
-                failed: Vec::new(),
+                ..page_request(&route)
             };
             record.count(status, Duration::ZERO);
             assert_eq!(route.read().unwrap().lost_pages, expected);
