@@ -622,10 +622,12 @@ fn for_missing_file(spec: &ServiceSpec) -> String {
     )
 }
 
-/// Returns a sentence if the program may lack a file because a volume hides it.
-pub(crate) fn hidden_files(spec: &ServiceSpec, error: LoggedError) -> Option<String> {
-    let targets: Vec<String> = local_mounts(&spec.task).map(|mount| mount.target.to_owned()).collect();
-    if targets.is_empty() || !matches!(error, LoggedError::MissingFile | LoggedError::MissingCode) {
+/// Returns a sentence if a volume may hide a file of the image that a release has brought.
+pub(crate) fn hidden_files(before: Option<&ServiceSpec>, after: &ServiceSpec, error: LoggedError) -> Option<String> {
+    let targets: Vec<String> = local_mounts(&after.task).map(|mount| mount.target.to_owned()).collect();
+    let has_new_image = before.is_none_or(|before| before.task.container.image != after.task.container.image);
+    let lacks_file = matches!(error, LoggedError::MissingFile | LoggedError::MissingCode);
+    if targets.is_empty() || !has_new_image || !lacks_file {
         return None;
     }
     Some(format!(
@@ -779,6 +781,21 @@ mod tests {
         assert!(advice.contains("/data is /srv/books"), "{advice}");
         assert!(advice.contains("writes to /srv/books"), "{advice}");
         assert!(advice.ends_with("chown -R with 1000:1000 on it"), "{advice}");
+    }
+
+    #[test]
+    fn a_volume_hides_only_the_files_of_a_new_image() {
+        let mut before = ServiceSpec::default();
+        let kind = MountKind::Volume {
+            source: "app".to_owned(),
+            options: Default::default(),
+        };
+        before.task.container.mounts.push(Mount::new(kind, "/app"));
+        let mut after = before.clone();
+        assert_eq!(hidden_files(Some(&before), &after, LoggedError::MissingCode), None);
+        after.task.container.image = "web:2".to_owned();
+        let hint = hidden_files(Some(&before), &after, LoggedError::MissingCode).unwrap();
+        assert!(hint.contains("If that is in /app"), "{hint}");
     }
 
     #[test]

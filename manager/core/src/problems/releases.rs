@@ -210,12 +210,7 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
     {
         cause = format!("{cause} The log of {} reported {logged}.", failure.service);
     }
-    let released = entries.iter().find(|entry| entry.name == failure.service);
-    if let Some(spec) = released.and_then(|entry| entry.after.as_deref())
-        && let Some(hint) = failure
-            .logged_error
-            .and_then(|error| logged_errors::hidden_files(spec, error))
-    {
+    if let Some(hint) = hidden_by_volume(check.tables, revision, failure) {
         cause = format!("{cause} {hint}");
     }
     if let Some(clause) = reverted_guards_of(failure)
@@ -252,6 +247,11 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
         // Wait for the site's own `route_errors` problem, which may name this release and replace this message.
         finding.expected_until = *since + ROUTE_DOWN_DELAY;
     }
+}
+
+fn hidden_by_volume(tables: &Tables, revision: &StackRevision, failure: &ReleaseFailure) -> Option<String> {
+    let entry = tables.entry_named(revision.id, &failure.service)?;
+    logged_errors::hidden_files(entry.before.as_deref(), entry.after.as_deref()?, failure.logged_error?)
 }
 
 /// Returns the rollback of a failed release that has left its change of the service's tasks in place.

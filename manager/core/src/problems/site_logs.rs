@@ -78,9 +78,9 @@ pub(super) fn logged_cause(
     {
         return Some(found);
     }
-    // Only a release brings a new image.
-    if onset.is_none()
-        && let Some(hint) = hidden_files(&link.service.spec, error)
+    let is_release_blamed = onset.is_none();
+    if is_release_blamed
+        && let Some(hint) = hidden_files(link.service.previous_spec.as_deref(), &link.service.spec, error)
     {
         cause = format!("{cause} {hint}");
     }
