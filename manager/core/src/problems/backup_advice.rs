@@ -31,6 +31,12 @@ const TOO_LARGE: &str = "Too Large";
 const RAISE_BODY_LIMIT: &str = "The storage, or a proxy in front of it, limits the size of a request. Let it accept 128 MiB, \
     as with client_max_body_size in nginx. If the storage has a quota, raise that.";
 
+/// The errors of a REST server's proxy, and of S3.
+const RATE_LIMITED: [&str; 2] = ["Too Many Requests", "reduce your request rate"];
+
+const RAISE_RATE_LIMIT: &str = "The storage, or a proxy in front of it, limits the rate of requests. Raise that limit for \
+    the nodes, or give the backups different times.";
+
 /// The errors for plain HTTP to a server that expects TLS, and for the reverse.
 const WRONG_SCHEME: [&str; 3] = [
     "400 Bad Request",
@@ -177,6 +183,8 @@ fn storage_advice(cause: &str) -> (String, &'static str) {
         (CHECK_SCHEME.to_owned(), "Then")
     } else if cause.contains(TOO_LARGE) {
         (RAISE_BODY_LIMIT.to_owned(), "Then")
+    } else if RATE_LIMITED.iter().any(|words| cause.contains(words)) {
+        (RAISE_RATE_LIMIT.to_owned(), "Then")
     } else if cause.contains(NOT_FOUND) {
         (format!("{CHECK_LOCATION} {CHECK_STORAGE}"), "Remove the cause, then")
     } else {

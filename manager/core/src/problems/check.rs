@@ -262,8 +262,8 @@ impl Finding {
     /// Appends a sentence each to the cause and the fix.
     pub(super) fn add_texts(&mut self, cause: &str, fix: &str) {
         // A cause that quotes an error may lack its full stop.
-        let text = self.problem.cause.trim_end_matches(')');
-        if !cause.is_empty() && text.ends_with(char::is_alphanumeric) {
+        let has_full_stop = self.problem.cause.ends_with(['.', '!', '?']);
+        if !cause.is_empty() && !self.problem.cause.is_empty() && !has_full_stop {
             self.problem.cause.push('.');
         }
         self.problem.cause = one_line(&format!("{} {cause}", self.problem.cause), PROBLEM_TEXT_BYTES);

@@ -708,6 +708,18 @@ fn a_failed_backup_names_its_repository() {
     swarm.assert_outage("The repository is rest:http://backups/");
 }
 
+#[test]
+fn a_storage_s_rate_limit_is_named() {
+    let mut swarm = with_default_backups();
+    end_jobs(
+        &mut swarm,
+        Err("restic backup failed: \"429 Too Many Requests\"".to_owned()),
+    );
+    swarm.assert_outage("Requests\". The repository is");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("limits the rate of requests"), "{fix}");
+}
+
 /// Lets the first backups of the stacks `shop` and `blog` fail with this error.
 fn fail_two_stacks(error: &str) -> Swarm {
     let mut swarm = with_default_backups();
