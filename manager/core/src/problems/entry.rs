@@ -132,6 +132,12 @@ impl Entry {
         if is_known && new.caused_by == old.caused_by && !has_update_since(tables, &new.subject.service, recorded_at) {
             return true;
         }
+        // The announced exit was the last that the restart policy allows.
+        let is_end_of_loop = old.rule == Rule::CrashLoop && new.rule == Rule::NoRunningTask;
+        let is_alike = new.severity == old.severity && new.caused_by == old.caused_by;
+        if is_end_of_loop && is_alike && !has_task_changed_since(tables, new, recorded_at) {
+            return true;
+        }
         let has_same_command = match first_command(&new.fix) {
             Some(command) => first_command(&old.fix) == Some(command),
             None => new.fix == old.fix,
@@ -145,8 +151,7 @@ impl Entry {
         };
         is_same_failure
             && self.lacked_node.is_none_or(|lacked| lacked == self.finding.lacks_node)
-            && new.severity == old.severity
-            && new.caused_by == old.caused_by
+            && is_alike
             && !has_release_since(tables, &new.subject.service, recorded_at)
     }
 
@@ -339,4 +344,11 @@ impl Entry {
             ..found.clone()
         })
     }
+}
+
+fn has_task_changed_since(tables: &Tables, problem: &Problem, at: Timestamp) -> bool {
+    let Some(service) = tables.service_named(&problem.subject.service) else {
+        return false;
+    };
+    tables.service_tasks(service.id).any(|task| task.status.timestamp > at)
 }

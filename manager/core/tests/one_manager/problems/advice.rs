@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use shoal_manager_core::Input;
 use shoal_proto::model::{
-    Availability, ControlRequest, HealthReport, NodePressure, NodeSpec, ProbeFault, ProbeFinding, Rule, ServiceMode,
-    ServiceSpec,
+    Availability, ControlRequest, HealthReport, NodePressure, NodeSpec, ProbeFault, ProbeFinding, Rollback, Rule,
+    ServiceMode, ServiceSpec,
 };
 
 use super::causes::{expect, labelled};
@@ -234,6 +234,41 @@ fn a_killed_task_has_used_up_its_restarts() {
         "shoal service update --force web",
     );
     assert!(swarm.announced()[0].problem.cause.contains("SIGKILL"));
+}
+
+#[test]
+fn a_worker_that_uses_up_its_restarts_while_its_database_is_stopped_gives_one_message() {
+    let mut swarm = Swarm::new();
+    swarm.create(in_stack("shop", "db", service("db", 0)));
+    let mut spec = in_stack("shop", "worker", service("worker", 1));
+    spec.task.container.env.push("DATABASE_HOST=db".to_owned());
+    spec.task.restart.max_attempts = 3;
+    swarm.create(spec);
+    scale_database(&mut swarm, 1);
+    swarm.wait(1000);
+    scale_database(&mut swarm, 0);
+    swarm.crashing_image = Some("worker");
+    swarm.crashes_like = "logs-an-unknown-error";
+    swarm.wait(90);
+    swarm.assert_outage("Service shop_db has 0 replicas");
+    let first = swarm.announced()[0].id;
+    scale_database(&mut swarm, 1);
+    swarm.wait(900);
+    let ids: Vec<_> = swarm.announced().iter().map(|record| record.id).collect();
+    assert_eq!(ids, [first]);
+}
+
+fn scale_database(swarm: &mut Swarm, replicas: u64) {
+    let stored = swarm.host.plane.tables().service_named("shop_db").unwrap();
+    let mut spec = stored.spec.clone();
+    spec.mode = ServiceMode::Replicated { replicas };
+    let request = ControlRequest::UpdateService {
+        service: stored.id,
+        version: stored.meta.version,
+        spec: Box::new(spec),
+        rollback: Rollback::No,
+    };
+    swarm.send(request);
 }
 
 #[test]
