@@ -10,8 +10,8 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    HealthReport, LoggedError, Node, NodeId, RevisionState, Rule, Service, ServiceId, ServiceMode, Severity, Stage,
-    Task, TaskReason, TaskState, Timestamp, UpdateState, Workload,
+    HealthReport, LoggedError, Node, NodeId, Problem, RevisionState, Rule, Service, ServiceId, ServiceMode, Severity,
+    Stage, Task, TaskReason, TaskState, Timestamp, UpdateState, Workload,
 };
 use shoal_syntax::human::counted;
 
@@ -227,15 +227,22 @@ fn relate_to_release(
     }
 }
 
-/// Returns when the last problem of the service's availability that has ended cleared. A record that has only given way
-/// to a less severe one is no recovery.
+fn is_announced_outage(problem: &Problem) -> bool {
+    problem.rule == Rule::RouteErrors && problem.severity == Severity::Critical && problem.caused_by.is_none()
+}
+
+/// Returns when the service last recovered from a problem of its availability, or from an outage of its site. A record
+/// that has only given way to a less severe one is no recovery.
 fn last_recovery(tables: &Tables, service: &Service) -> Option<Timestamp> {
     let id = service.id.to_string();
     let mut records: Vec<_> = tables.problem_records().collect();
     records.retain(|record| family(record.problem.rule) == AVAILABILITY && record.problem.subject.id == id);
     let open = records.iter().filter(|record| record.end.is_none());
     let open_since = open.map(|record| record.problem.since).min();
-    let ends = records.iter().filter_map(|record| Some(record.end?.at));
+    let mut of_site: Vec<_> = tables.problem_records().collect();
+    of_site
+        .retain(|record| is_announced_outage(&record.problem) && record.problem.subject.service == service.spec.name);
+    let ends = records.iter().chain(&of_site).filter_map(|record| Some(record.end?.at));
     ends.filter(|at| open_since.is_none_or(|since| *at < since)).max()
 }
 
@@ -590,6 +597,7 @@ impl AvailabilityRules<'_> {
         let has_enough_exits = |slots: &Slots<'_>| slots.exits >= CRASH_LOOP_EXITS && slots.slot_exits > 1;
         let is_looping = has_enough_exits(&self.slots)
             && !has_recovered
+            && !self.is_announced_hang(check.tables)
             && is_recent(check, last_exit)
             && !releases::has_passed_atomic_release(check.tables, self.service, last_failure);
         if !is_looping {
@@ -600,6 +608,25 @@ impl AvailabilityRules<'_> {
             Some(at) => has_enough_exits(&Slots::counting_from(check.tables, self.service, at, check.now)),
             None => true,
         }
+    }
+
+    /// Returns whether tasks are replaced for their health during an outage that their route has announced. That message
+    /// can name the server for which they wait, which a stopped task no longer shows.
+    fn is_announced_hang(&self, tables: &Tables) -> bool {
+        let last_failed = self.slots.last_failed();
+        if !last_failed.is_some_and(|task| task.status.has_failed_health_check()) {
+            return false;
+        }
+        let mut open: Vec<_> = tables.problem_records().collect();
+        open.retain(|record| record.end.is_none() && record.problem.subject.service == self.name);
+        // Its record would end, although the tasks still exit.
+        if open.iter().any(|record| record.problem.rule == Rule::CrashLoop) {
+            return false;
+        }
+        open.iter().any(|record| {
+            let has_release = releases::has_release_since(tables, self.name, record.meta.created_at);
+            is_announced_outage(&record.problem) && !has_release
+        })
     }
 
     fn loop_severity(&self) -> Severity {

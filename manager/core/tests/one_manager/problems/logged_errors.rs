@@ -2,8 +2,8 @@
 
 use shoal_proto::model::{
     ControlRequest, FailingRoute, FailureSummary, HealthReport, LoggedError, MountFault, MountFaultKind, NetworkSpec,
-    ProbeFault, ProbeFinding, Problem, ServiceMode, TaskActivity, TaskExit, TaskLoad, TaskState, TaskStatus, Timestamp,
-    Ulimit, UserCommand,
+    ProbeFault, ProbeFinding, Problem, Rule, ServiceMode, TaskActivity, TaskExit, TaskLoad, TaskState, TaskStatus,
+    Timestamp, Ulimit, UserCommand,
 };
 
 use super::advice::probed;
@@ -108,6 +108,31 @@ fn failure_report(swarm: &Swarm, logs: &[(&str, LoggedError)], mount_fault: Opti
         });
     }
     report
+}
+
+#[test]
+fn a_site_that_fails_its_health_check_during_its_outage_gives_no_second_message() {
+    for (failure, is_news) in [("crash", false), ("logs-and-lacks-a-file", true)] {
+        let mut swarm = failing_swarm(|_| {}, &[], None);
+        swarm.crashes_like = failure;
+        for _ in 0..5 {
+            swarm.crashing_image = Some("web");
+            swarm.wait(1);
+            swarm.crashing_image = None;
+            for _ in 0..15 {
+                report_failure(&mut swarm, &[], None);
+            }
+        }
+        send(&mut swarm, HealthReport::default());
+        swarm.report(HealthReport::default());
+        swarm.wait(900);
+        assert_eq!(swarm.announced(), []);
+        assert_eq!(
+            swarm.recorded().contains(&(Rule::CrashLoop, false)),
+            is_news,
+            "{failure}"
+        );
+    }
 }
 
 #[test]
