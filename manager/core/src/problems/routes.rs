@@ -469,6 +469,9 @@ fn check_certificate(check: &mut Check<'_>, host: &str, service: &Service, route
     } else if status.not_after.is_none() {
         finding.problem.severity = Severity::Critical;
         finding.delay = FIRST_CERTIFICATE_DELAY;
+        // A release that has taken another host's route may have mistyped this name.
+        let release = Suspect::possible(Subject::Service(service.id), Rule::ReleaseFailed);
+        finding.suspects.push(release);
     }
     if has_expired && let Some(expired_at) = status.not_after {
         announce_expiry(tables, finding, expired_at);

@@ -461,6 +461,17 @@ fn a_release_that_takes_the_route_of_a_probed_host_is_announced_until_it_returns
 }
 
 #[test]
+fn a_mistyped_domain_s_missing_certificate_is_announced_only_once_the_change_is_confirmed() {
+    let mut swarm = running(site("web:1"));
+    swarm.release(site_at("a.exmaple.com"), false);
+    swarm.wait(600);
+    swarm.assert_outage("left a.example without a route");
+    swarm.release(site_at("a.exmaple.com"), false);
+    swarm.wait(900);
+    swarm.assert_outage("The certificate of a.exmaple.com cannot be obtained");
+}
+
+#[test]
 fn a_second_deploy_confirms_that_a_host_is_given_up() {
     let mut swarm = without_its_host();
     swarm.release(site_at("http://b.example"), true);
