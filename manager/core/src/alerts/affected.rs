@@ -26,7 +26,9 @@ pub(crate) fn affected_subjects(tables: &Tables, problem: &Problem, effects: &[&
             continue;
         }
         services.insert(each.subject.service.as_str());
-        if each.severity == Severity::Critical {
+        // Such a release affects the host that has lost its route, and not the service's present sites.
+        let has_lost_host = each.rule == Rule::ReleaseFailed;
+        if each.severity == Severity::Critical && !has_lost_host {
             for site in sites(tables, &each.subject, problem.rule) {
                 subjects.entry((site.name.clone(), site.id.clone())).or_insert(site);
             }
