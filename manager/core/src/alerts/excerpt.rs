@@ -96,7 +96,7 @@ impl Excerpt {
         let is_filler = !line.contains(char::is_alphanumeric) || TRACEBACK_JOINTS.contains(&line.as_str());
         let is_library_source = self.follows_library_frame && text.starts_with("    ");
         self.follows_library_frame = line.starts_with("File \"") && line.contains("/lib/python");
-        let is_in_library = self.follows_library_frame || is_library_source || is_node_library_frame(&line);
+        let is_in_library = self.follows_library_frame || is_library_source || is_library_frame(&line);
         if is_filler || is_in_library || is_successful_request(&text) {
             return;
         }
@@ -183,9 +183,14 @@ fn status_word(line: &str) -> Option<&str> {
     rest.split(' ').next()
 }
 
-/// Returns whether a line of a Node.js stack trace lies outside the program's own code.
-fn is_node_library_frame(line: &str) -> bool {
-    line.starts_with("at ") && (line.contains("node:") || line.contains("/node_modules/"))
+/// Returns whether a line of a stack trace of Node.js, Ruby or PHP lies outside the program's own code.
+fn is_library_frame(line: &str) -> bool {
+    let is_of_node = line.starts_with("at ") && (line.contains("node:") || line.contains("/node_modules/"));
+    // Ruby appends an uncaught error's message to its first frame.
+    let is_ruby_frame = line.contains(":in ") && line.ends_with('\'') && !line.contains("': ");
+    let is_of_ruby = is_ruby_frame && (line.contains("/gems/") || line.contains("/lib/ruby/"));
+    let is_of_php = line.starts_with('#') && line.contains("/vendor/");
+    is_of_node || is_of_ruby || is_of_php
 }
 
 fn tells_of_error(line: &str) -> bool {

@@ -147,6 +147,27 @@ fn only_the_frames_of_a_node_js_program_itself_are_quoted() {
 }
 
 #[test]
+fn only_the_frames_of_a_ruby_or_php_program_itself_are_quoted() {
+    for (line, is_quoted) in [
+        ("/app/app.rb:2:in `split'", true),
+        (
+            "/usr/lib/ruby/3.1.0/csv.rb:9:in `open': No such file 'prices.csv'",
+            true,
+        ),
+        (
+            "/usr/local/bundle/gems/rack-3.0/lib/rack/head.rb:15:in 'Rack::Head#call'",
+            false,
+        ),
+        ("#0 /app/src/Cart.php(7): total()", true),
+        ("#1 /app/vendor/slim/slim/App.php(199): handle()", false),
+    ] {
+        let mut excerpt = Excerpt::default();
+        excerpt.push(line);
+        assert_eq!(!excerpt.lines().is_empty(), is_quoted, "{line}");
+    }
+}
+
+#[test]
 fn only_the_frames_of_a_python_program_itself_are_quoted() {
     let own = ["File \"/app/app.py\", line 9, in pay", "urlopen(PAYMENTS).read()"];
     let mut excerpt = Excerpt::default();
