@@ -625,6 +625,9 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "can't open file '*no such file",
             "enoent: no such file",
             "failed to open stream: no such file",
+            "session_start(): open(*no such file",
+            "[crit] *failed (2: no such file",
+            "no such file or directory @ ",
             "java.nio.file.nosuchfileexception",
         ],
     ),
@@ -667,6 +670,9 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "unicodeencodeerror",
             "unicodedecodeerror",
             "invalid byte sequence for encoding",
+            "invalid byte sequence in ",
+            "encoding::undefinedconversionerror",
+            "encoding::compatibilityerror",
             "has no equivalent in encoding",
             "incorrect string value: ",
         ],
@@ -902,6 +908,14 @@ mod tests {
     fn a_vague_phrase_yields_to_a_precise_one() {
         for (line, error) in [
             ("HTTPError: HTTP Error 410: Gone", Some(LoggedError::ApiRefusal)),
+            (
+                "ArgumentError: invalid byte sequence in UTF-8",
+                Some(LoggedError::Encoding),
+            ),
+            (
+                r#"[crit] 3#3: *480 open() "/cache/client_temp/01" failed (2: No such file or directory)"#,
+                Some(LoggedError::MissingFile),
+            ),
             (
                 "HTTPError: HTTP Error 308: Permanent Redirect",
                 Some(LoggedError::UnfollowedRedirect),
