@@ -95,6 +95,10 @@ pub enum LoggedError {
     Schema,
     /// The tables exist, but a query does not fit their types, constraints or functions.
     QueryMismatch,
+    /// A table that the program creates exists already.
+    ExistingTable,
+    /// The client demands TLS, which the database does not offer.
+    DatabaseTls,
     /// Any other error with which a database answers.
     QueryError,
     MissingPartition,
@@ -186,6 +190,8 @@ impl LoggedError {
                 | Self::MissingDatabase
                 | Self::Schema
                 | Self::QueryMismatch
+                | Self::ExistingTable
+                | Self::DatabaseTls
                 | Self::QueryError
                 | Self::MissingPartition
                 | Self::DatabaseLimit

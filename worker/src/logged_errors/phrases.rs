@@ -164,6 +164,14 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (
+        LoggedError::ExistingTable,
+        &["relation \"*\" already exists", "table '*' already exists"],
+    ),
+    (
+        LoggedError::DatabaseTls,
+        &["server does not support ssl", "ssl is not enabled on the server"],
+    ),
+    (
         LoggedError::MissingPartition,
         &["no partition of relation", "table has no partition for value"],
     ),
@@ -499,7 +507,6 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "alert handshake failure",
             "tlsv1 unrecognized name",
             "dh key too small",
-            "server does not support ssl",
         ],
     ),
     (
@@ -625,7 +632,6 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "can't open file '*no such file",
             "enoent: no such file",
             "failed to open stream: no such file",
-            "session_start(): open(*no such file",
             "[crit] *failed (2: no such file",
             "no such file or directory @ ",
             "java.nio.file.nosuchfileexception",
@@ -747,6 +753,10 @@ pub(super) fn recognize(line: &str) -> Option<LoggedError> {
         LoggedError::MissingVariable | LoggedError::MissingFile | LoggedError::MissingSecret
     );
     if may_be_optional && line.contains("warn") {
+        return None;
+    }
+    // PostgreSQL's notice for IF NOT EXISTS
+    if line.contains("already exists, skipping") {
         return None;
     }
     Some(*error)
@@ -877,6 +887,7 @@ mod tests {
             ("  [cause]: Error: read ECONNRESET", Some(LoggedError::ConnectionReset)),
             ("ConnectionResetError: [Errno 104] Connection reset by peer", None),
             ("Generating a self-signed certificate", None),
+            (r#"NOTICE:  relation "orders" already exists, skipping"#, None),
             (
                 "Error: Client has encountered a connection error and is not queryable",
                 Some(LoggedError::ClosedConnection),

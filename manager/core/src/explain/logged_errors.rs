@@ -122,6 +122,10 @@ const FOR_MAIL_REFUSED: &str = "do what the mail server's reply in the log deman
 const FOR_QUERY_MISMATCH: &str = "undo or complete the last change of the schema, so that the type, function, \
     extension, view or constraint that the log names is as the program expects, or deploy the version that matches the \
     database";
+const FOR_EXISTING_TABLE: &str = "if an interrupted run has left it behind, set it aside with ALTER TABLE NAME RENAME TO \
+    OTHER; if the program uses it, mark its migration as applied instead, or make that use IF NOT EXISTS";
+const FOR_DATABASE_TLS: &str = "turn the database's setting ssl on again, as with ALTER SYSTEM SET ssl = on and SELECT \
+    pg_reload_conf(); only if their network is trusted, change the program's sslmode instead";
 const FOR_QUERY_ERROR: &str = "read that error; if the code has not changed, undo the last change of the database's \
     settings, schema or data that it concerns; restore a backup only if it says that files are damaged or missing";
 const FOR_MISSING_PARTITION: &str = "create the partition for the row that the database's log shows, with CREATE TABLE \
@@ -225,9 +229,9 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::ClosedConnection => "that it uses a connection that has been closed",
         LoggedError::MissingDatabase => "that the database does not exist",
         LoggedError::Schema => "that a table or a column does not exist",
-        LoggedError::QueryMismatch => {
-            "that a query does not match the database's types, functions, views or constraints"
-        }
+        LoggedError::QueryMismatch => "that a query does not fit the database's types, functions, views or constraints",
+        LoggedError::ExistingTable => "that a table or an index which it creates exists already",
+        LoggedError::DatabaseTls => "that it demands TLS, which its database does not offer",
         LoggedError::QueryError => "that the database answers a query with an error",
         LoggedError::MissingPartition => "that a table has no partition for a new row",
         LoggedError::DatabaseNotReady => "that the database is starting, recovering or shutting down",
@@ -380,6 +384,8 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::CallFailed => FOR_FAILED_CALL.to_owned(),
         LoggedError::MailRefused => FOR_MAIL_REFUSED.to_owned(),
         LoggedError::QueryMismatch => FOR_QUERY_MISMATCH.to_owned(),
+        LoggedError::ExistingTable => FOR_EXISTING_TABLE.to_owned(),
+        LoggedError::DatabaseTls => FOR_DATABASE_TLS.to_owned(),
         LoggedError::QueryError => FOR_QUERY_ERROR.to_owned(),
         LoggedError::MissingPartition => FOR_MISSING_PARTITION.to_owned(),
         LoggedError::DatabaseNotReady => FOR_DATABASE_NOT_READY.to_owned(),
