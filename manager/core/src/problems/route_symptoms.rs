@@ -36,8 +36,8 @@ const TOO_LARGE: u16 = 413;
 const EXPIRED_PAGE: u16 = 419;
 const UNAVAILABLE: u16 = 503;
 
-const END_MAINTENANCE_MODE: &str = "Visit the site to see whether the program is in its own maintenance mode, which an \
-    interrupted update can leave on. End that as its manual says, as by deleting WordPress's file .maintenance.";
+const END_MAINTENANCE_MODE: &str = "If someone or an interrupted update has left the program's maintenance mode on, end \
+    that. It is often a flag file, such as WordPress's .maintenance, or one that nginx's configuration names.";
 
 /// Returns the advice for a fault that a restart of the site would not repair.
 pub(super) fn label_advice(tables: &Tables, service: &Service, url: &str, fault: ProbeFault) -> Option<String> {
@@ -135,7 +135,9 @@ pub(super) fn mounted_files(tables: &Tables, service: &Service, status: u16) -> 
     };
     let mut cause = format!("Its files may be missing from {paths}, which it mounts from the host.");
     let mut fix = format!(
-        "On {place}, check that they and the targets of links are there, and put them back if not. Then restart the site."
+        "On {place}, check that they and the targets of links are there, and put them back if not. Then restart the \
+         site with {}.",
+        restart_command(&service.spec.name)
     );
     if status == FORBIDDEN {
         cause += " Or its user lacks the permission to read them, or a rule of the program refuses the request.";
@@ -313,6 +315,7 @@ fn unexplained(service: &Service, needed: &[&Service], fault: Option<ProbeFault>
                 remedies::fresh_container(&service.spec)
             );
             if status == UNAVAILABLE {
+                causes.push("With status 503, it is usually in its own maintenance mode, or overloaded.".to_owned());
                 vec![END_MAINTENANCE_MODE.to_owned(), read, reset]
             } else {
                 vec![read, reset]
