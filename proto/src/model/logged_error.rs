@@ -131,8 +131,10 @@ pub enum LoggedError {
     BusyScript,
     /// Redis refuses writes because it cannot save its data.
     SaveFailed,
-    /// Redis refuses commands because it lacks a replica, its primary or a part of its cluster.
+    /// Redis refuses commands because it lacks a replica or its primary.
     MissingPeer,
+    /// Not all slots of a Redis cluster are served.
+    ClusterDown,
     DamagedData,
     /// Only an index is damaged, which the database can rebuild.
     DamagedIndex,
@@ -168,6 +170,7 @@ impl LoggedError {
                     | Self::DamagedIndex
                     | Self::SaveFailed
                     | Self::MissingPeer
+                    | Self::ClusterDown
             )
     }
 

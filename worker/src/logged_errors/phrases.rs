@@ -218,12 +218,9 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
     ),
     (
         LoggedError::MissingPeer,
-        &[
-            "not enough good replicas to write",
-            "link with master is down",
-            "clusterdown ",
-        ],
+        &["not enough good replicas to write", "link with master is down"],
     ),
+    (LoggedError::ClusterDown, &["clusterdown "]),
     (
         LoggedError::ExpiredPassword,
         &["has an expired password", "your password has expired"],

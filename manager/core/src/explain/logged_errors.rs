@@ -138,7 +138,9 @@ const FOR_DATABASE_LIMIT: &str = "make the query or the value smaller, or raise 
 const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of \
     its data directory; then run BGSAVE in redis-cli; a restart of Redis loses its data, unless that or an export has \
     succeeded";
-const FOR_MISSING_PEER: &str = "find the missing server with INFO replication or CLUSTER INFO in redis-cli, and \
+const FOR_CLUSTER_DOWN: &str = "if it should be a single server, remove the setting cluster-enabled, and deploy it; \
+    otherwise find the missing server with CLUSTER NODES in redis-cli, and start it";
+const FOR_MISSING_PEER: &str = "find the missing server with INFO replication in redis-cli, and \
     start it; if it runs, its log says why it cannot connect, as with an old masterauth; only if it is gone for \
     good, run CONFIG SET min-replicas-to-write 0 on a primary, or REPLICAOF NO ONE on a replica";
 const FOR_PROTECTED_MODE: &str = "give Redis a password, and the program too; or if only trusted services share its \
@@ -240,9 +242,8 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::DatabaseLimit => "that a query or a value exceeds a limit of the database",
         LoggedError::LostSetup => "that a prepared statement, a script or a consumer group is lost or outdated",
         LoggedError::SaveFailed => "that Redis refuses writes, because it cannot save its data",
-        LoggedError::MissingPeer => {
-            "that Redis refuses commands, because it has lost a replica, its primary or a shard"
-        }
+        LoggedError::MissingPeer => "that Redis refuses commands, because it lacks a replica or its primary",
+        LoggedError::ClusterDown => "that Redis is in cluster mode, and that not all of its slots are served",
         LoggedError::Privilege => "that the database user lacks a privilege",
         LoggedError::DuplicateKey => "that the database refuses a duplicate key",
         LoggedError::Lock => "that another session holds a lock in the database",
@@ -300,13 +301,12 @@ fn may_come_from_proxy(error: LoggedError) -> bool {
 }
 
 fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
-    let name = &spec.name;
-    let restart = format!("`shoal service update --force {name}`");
+    let restart = format!("`shoal service update --force {}`", spec.name);
     match error {
         LoggedError::OpenFiles => more_open_files(spec, &restart),
         LoggedError::Threads => for_threads(spec, &restart),
         LoggedError::HeapFull => for_full_heap(&restart),
-        LoggedError::NoSpace => for_no_space(name),
+        LoggedError::NoSpace => for_no_space(&spec.name),
         LoggedError::FileSize => for_file_size(spec),
         LoggedError::ReadOnlyFiles => for_read_only_files(spec).to_owned(),
         LoggedError::LocalAddress => for_local_address(&restart),
@@ -327,7 +327,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::LostSetup => for_lost_setup(&restart),
         LoggedError::DataInUse => for_data_in_use(spec),
         LoggedError::EmptyLockFile => for_empty_lock_file(spec, slot),
-        LoggedError::Unknown => format!("read `shoal service logs {name}`"),
+        LoggedError::Unknown => format!("read `shoal service logs {}`", spec.name),
         LoggedError::WebServerLimit => FOR_WEB_SERVER_LIMIT.to_owned(),
         LoggedError::RequestRate => FOR_REQUEST_RATE.to_owned(),
         LoggedError::RequestLimit => FOR_REQUEST_LIMIT.to_owned(),
@@ -369,7 +369,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::ReadOnlyDatabase => FOR_READ_ONLY_DATABASE.to_owned(),
         LoggedError::CacheFull => FOR_CACHE_FULL.to_owned(),
         LoggedError::DamagedData => FOR_DAMAGED_DATA.to_owned(),
-        LoggedError::IncompatibleData => for_incompatible_data(name),
+        LoggedError::IncompatibleData => for_incompatible_data(&spec.name),
         LoggedError::KeyMismatch => FOR_KEY_MISMATCH.to_owned(),
         LoggedError::ParseError => FOR_PARSE_ERROR.to_owned(),
         LoggedError::Encoding => FOR_ENCODING.to_owned(),
@@ -394,6 +394,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::DatabaseLimit => FOR_DATABASE_LIMIT.to_owned(),
         LoggedError::SaveFailed => FOR_SAVE_FAILED.to_owned(),
         LoggedError::MissingPeer => FOR_MISSING_PEER.to_owned(),
+        LoggedError::ClusterDown => FOR_CLUSTER_DOWN.to_owned(),
     }
 }
 
