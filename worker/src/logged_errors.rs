@@ -114,6 +114,9 @@ impl ErrorWatch {
             }
         }
         counts.retain(|_, count| *count >= LOGGED_ERROR_REPEATS);
+        if counts.keys().any(|error| !is_ended_burst(*error, errors)) {
+            counts.retain(|error, _| !is_ended_burst(*error, errors));
+        }
         // An effect is often more frequent than its cause, as when one statement fails the rest of its transaction.
         let rank = |(error, count): &(LoggedError, usize)| {
             let precision = (!error.is_vague(), *error != LoggedError::Exception);
@@ -122,6 +125,15 @@ impl ErrorWatch {
         let (error, _) = counts.into_iter().max_by_key(rank)?;
         Some(error)
     }
+}
+
+/// Returns whether the error was logged only briefly, as during a database's restart, and has since stopped. `errors`
+/// have their ages.
+fn is_ended_burst(error: LoggedError, errors: &[(LoggedError, Duration)]) -> bool {
+    let ages = errors.iter().filter(|(other, _)| *other == error).map(|(_, age)| *age);
+    let newest = ages.clone().min().unwrap_or_default();
+    let oldest = ages.max().unwrap_or_default();
+    newest >= LOGGED_ERROR_STEADY && oldest < newest + LOGGED_ERROR_STEADY
 }
 
 /// Returns whether Python has caught the error of an import, as it does for an optional module. `later` follow its line.
@@ -220,6 +232,25 @@ mod tests {
             let mut errors = vec![(cause, Duration::ZERO); LOGGED_ERROR_REPEATS];
             errors.extend([(effect, Duration::ZERO); 10]);
             assert_eq!(ErrorWatch::default().most_frequent(&errors), Some(cause));
+        }
+    }
+
+    #[test]
+    fn a_burst_that_has_ended_yields_to_an_error_that_goes_on() {
+        let lines_of = |error, ages: [u64; 2]| ages.map(|age| (error, Duration::from_secs(age)));
+        for (refusals, exceptions, expected) in [
+            ([50, 45], [40, 1], LoggedError::Exception),
+            ([55, 25], [40, 1], LoggedError::ConnectionRefused),
+            ([15, 10], [5, 1], LoggedError::ConnectionRefused),
+            ([50, 45], [50, 45], LoggedError::ConnectionRefused),
+        ] {
+            let refusals = lines_of(LoggedError::ConnectionRefused, refusals);
+            let errors = [refusals, lines_of(LoggedError::Exception, exceptions)].concat();
+            assert_eq!(
+                ErrorWatch::default().most_frequent(&errors),
+                Some(expected),
+                "{errors:?}"
+            );
         }
     }
 
