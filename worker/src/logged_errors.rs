@@ -168,10 +168,11 @@ fn last_error(records: &[LogRecord]) -> Option<LoggedError> {
         .copied()
 }
 
-/// Node.js indents the cause of an error like the frames around it.
+/// Node.js indents the cause of an error, and the severity of PostgreSQL's, like the frames around them.
 fn is_in_stack_trace(line: &[u8]) -> bool {
     let text = line.trim_ascii_start();
-    text.len() < line.len() && !text.starts_with(b"[cause]: ")
+    let is_property = text.starts_with(b"[cause]: ") || text.starts_with(b"severity: ");
+    text.len() < line.len() && !is_property
 }
 
 #[cfg(test)]
@@ -208,6 +209,8 @@ mod tests {
         assert_eq!(last_error(&lines(retried)), None);
         let query = "Traceback (most recent call last):\npsycopg2.errors.CardinalityViolation: more than one row";
         assert_eq!(last_error(&lines(query)), Some(LoggedError::QueryError));
+        let of_node = "error: cannot drop table totals\n    at parse {\n  severity: 'ERROR',\n  code: '2BP01'\n}";
+        assert_eq!(last_error(&lines(of_node)), Some(LoggedError::QueryError));
         let wrapped = "TypeError: fetch failed\n    at main\n  [cause]: Error: getaddrinfo ENOTFOUND api\n}";
         assert_eq!(last_error(&lines(wrapped)), Some(LoggedError::NameLookup));
     }

@@ -700,6 +700,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "psycopg2.errors.",
             "psycopg.errors.",
             "sqlstate[",
+            "severity: 'error',",
             "psqlexception",
             "activerecord::statementinvalid",
             "replyerror: ",
