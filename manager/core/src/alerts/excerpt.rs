@@ -23,7 +23,7 @@ pub(crate) const SERVER_IS_IDLE: &str =
     "is idle, so it hangs or is paused, or the requests wait, as for a lock, a blocking command, a replica or its disk";
 
 /// The words with which common programs and log formats mark an error.
-const ERROR_WORDS: [&str; 8] = [
+const ERROR_WORDS: [&str; 9] = [
     "error",
     "exception",
     "fatal",
@@ -32,6 +32,7 @@ const ERROR_WORDS: [&str; 8] = [
     "[emerg",
     "failed",
     "denied",
+    "php warning",
 ];
 
 /// The lines with which Python joins the tracebacks of chained exceptions.
@@ -42,6 +43,14 @@ const TRACEBACK_JOINTS: [&str; 2] = [
 
 /// How Python, Java and Node.js begin the lines of a stack trace, which often have the word `error` in a name.
 const FRAME_PREFIXES: [&str; 3] = ["raise ", "File \"", "at "];
+
+/// The properties that Node.js prints after an error, and that only repeat it or describe PostgreSQL's own source.
+const NOISY_PROPERTIES: [&str; 10] = [
+    "address", "errno", "file", "length", "line", "port", "position", "routine", "severity", "syscall",
+];
+
+/// How Node.js and PHP begin the lines that surround any uncaught error.
+const CRASH_BOILERPLATE: [&str; 3] = ["Node.js v", "Error.captureStackTrace(", "Stack trace:"];
 
 /// The last lines of a program's output, and its last errors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -97,7 +106,7 @@ impl Excerpt {
         let is_library_source = self.follows_library_frame && text.starts_with("    ");
         self.follows_library_frame = line.starts_with("File \"") && line.contains("/lib/python");
         let is_in_library = self.follows_library_frame || is_library_source || is_library_frame(&line);
-        if is_filler || is_in_library || is_successful_request(&text) {
+        if is_filler || is_in_library || is_crash_noise(&text) || is_successful_request(&text) {
             return;
         }
         self.lines
@@ -191,6 +200,18 @@ fn is_library_frame(line: &str) -> bool {
     let is_of_ruby = is_ruby_frame && (line.contains("/gems/") || line.contains("/lib/ruby/"));
     let is_of_php = line.starts_with('#') && line.contains("/vendor/");
     is_of_node || is_of_ruby || is_of_php
+}
+
+/// Returns whether a line belongs to the report of an uncaught error, but adds nothing to it.
+fn is_crash_noise(text: &str) -> bool {
+    let line = text.trim();
+    let is_noisy_property = line
+        .split_once(": ")
+        .is_some_and(|(name, value)| NOISY_PROPERTIES.contains(&name) || value == "undefined,");
+    let is_indented = text.starts_with(' ');
+    let is_outermost_php_frame = line.starts_with('#') && line.ends_with(" {main}");
+    let is_boilerplate = CRASH_BOILERPLATE.iter().any(|start| line.starts_with(start));
+    (is_indented && is_noisy_property) || is_outermost_php_frame || is_boilerplate
 }
 
 fn tells_of_error(line: &str) -> bool {

@@ -147,6 +147,29 @@ fn only_the_frames_of_a_node_js_program_itself_are_quoted() {
 }
 
 #[test]
+fn the_properties_of_a_node_js_error_do_not_displace_its_detail() {
+    let mut excerpt = Excerpt::default();
+    for line in [
+        "      Error.captureStackTrace(err)",
+        "error: cannot drop table totals",
+        "  severity: 'ERROR',",
+        "  detail: 'view finance depends on table totals',",
+        "  hint: undefined,",
+        "  file: 'dependency.c',",
+        "Node.js v26.0.0",
+    ] {
+        excerpt.push(line);
+    }
+    assert_eq!(
+        excerpt.lines(),
+        [
+            "error: cannot drop table totals",
+            "detail: 'view finance depends on table totals',"
+        ]
+    );
+}
+
+#[test]
 fn only_the_frames_of_a_ruby_or_php_program_itself_are_quoted() {
     for (line, is_quoted) in [
         ("/app/app.rb:2:in `split'", true),
