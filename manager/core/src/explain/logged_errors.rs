@@ -23,7 +23,8 @@ const FOR_WORKER_TIMEOUT: &str = "make the slow page faster, or repair the serve
     long, raise the timeout, which is --timeout in gunicorn, harakiri in uWSGI and max_execution_time in PHP";
 const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, and deploy it";
 const FOR_NOT_PERMITTED: &str = "if the log names a file, check its owner, and its attributes with lsattr on its node; \
-    otherwise the service may lack a capability, which cap_add gives it";
+    if it mentions open_basedir, add the path to that setting of PHP; otherwise the service may lack a capability, \
+    which cap_add gives it";
 const FOR_KEY_FILE_MODE: &str = "if the file is a secret, give it mode: 0400 and the uid of the program's user in the \
     service's secrets, and deploy it; otherwise run chmod 600 on the file";
 const FOR_ADDRESS_IN_USE: &str =
@@ -177,7 +178,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::FileSize => "that a file has reached the largest size that it may have",
         LoggedError::ReadOnlyFiles => "a write to a read-only file system",
         LoggedError::FilePermission => "a denied permission",
-        LoggedError::NotPermitted => "an operation that the kernel does not permit",
+        LoggedError::NotPermitted => "an operation that is not permitted",
         LoggedError::KeyFileMode => "that it refuses a private key which other users may read",
         LoggedError::LocalAddress => "that no local address or port is available",
         LoggedError::AddressInUse => "that its port is already in use",

@@ -290,7 +290,7 @@ pub(super) fn node_of(tables: &Tables, task: &Task) -> String {
 fn exit_code_note(code: i32) -> &'static str {
     match code {
         126 => ", by which a shell says that a command is not executable, or has too many arguments",
-        127 => ", by which a shell says that a command is missing or not executable",
+        127 => ", which usually means that a command is missing or cannot be started",
         132 => " (SIGILL): the node's CPU may lack an instruction that the image needs",
         134 => " (SIGABRT): the program aborted",
         137 => " (SIGKILL): it was killed, and the kernel reported no lack of memory",
