@@ -306,7 +306,7 @@ fn describe_failed_service(tables: &Tables, revision: &StackRevision, failure: &
             "Run fewer tasks on that network, or move its services to one with a larger subnet".to_owned()
         }
         RevisionOrigin::Deploy if entry.is_none() => {
-            format!("The release did not change {name}. Repair that service, or the change that broke it")
+            format!("The release did not change {name}. Undo the change of another service that broke it, or repair it")
         }
         RevisionOrigin::Deploy | RevisionOrigin::Direct => format!("Correct or undo the change of {name}"),
     };
@@ -368,6 +368,13 @@ fn describe_broken_site(tables: &Tables, revision: &StackRevision, site: &str, f
          `shoal service logs --since 24h {site}` shows the site's errors."
     );
     let entries = tables.entries_of(revision.id);
+    let changed_others = entries
+        .iter()
+        .filter(|entry| entry.name != site && entry.after.is_some());
+    for other in changed_others.take(CHANGES_NAMED_MAX) {
+        let name = &other.name;
+        fix += &format!(" `shoal service logs --since 24h {name}` shows those of {name}, which the release changed.");
+    }
     let mut released = entries.iter().filter_map(|entry| entry.after.as_deref());
     if released.any(|spec| spec.task.container.health_check.is_none()) {
         fix += " If the site or a server that it needs only takes longer to start, give that service a health check.";
