@@ -269,7 +269,8 @@ fn for_refusals(service: &Service, status: u16) -> (String, String) {
         UNAUTHORIZED | FORBIDDEN | EXPIRED_PAGE => format!(
             "Check its key for sessions and tokens, its trusted origins for CSRF, its session store and its node's \
              clock. Several replicas need the same key and store, or the label {ROUTE_STICKY}. If a web server refuses a \
-             public page, remove the deny rule or the password that covers it, or make its files readable again."
+             public page, remove the deny rule or the password that covers it, make its files readable again, or give its \
+             directory an index file."
         ),
         _ => "Check whether its allowed host names, its validation, the data that it checks against, or the site's forms \
               and scripts have changed."
