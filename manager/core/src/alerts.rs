@@ -23,7 +23,7 @@ pub(crate) use affected::{affected_subjects, with_recoveries};
 pub(crate) use due::{causes, end_release_failures};
 pub use due::{delay_cap, is_due, silenced_until, skip_unheard};
 pub use excerpt::{Excerpt, LogSource};
-pub(crate) use excerpt::{LOG_OF_TASK, SERVER_IS_BUSY, SERVER_IS_IDLE};
+pub(crate) use excerpt::{LOG_OF_TASK, NOT_HEALTHY_YET, SERVER_IS_BUSY, SERVER_IS_IDLE};
 pub use message::{Item, Message, Purpose};
 pub use outage::DescribeOutage;
 pub use planner::{Due, FailureScope, Planner, SendError, Standing};

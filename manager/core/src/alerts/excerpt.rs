@@ -17,6 +17,9 @@ use crate::store::Tables;
 /// Precedes the task's name in the cause of a site's failure.
 pub(crate) const LOG_OF_TASK: &str = "The log of task";
 
+/// Describes a task that has yet to pass its first health check.
+pub(crate) const NOT_HEALTHY_YET: &str = "is not healthy yet";
+
 /// These follow the name of the task for which a site waits.
 pub(crate) const SERVER_IS_BUSY: &str = "is busy, as with a slow query or too many requests";
 pub(crate) const SERVER_IS_IDLE: &str =
@@ -242,7 +245,7 @@ pub(super) fn choose(tables: &Tables, record: &ProblemRecord) -> Option<Excerpt>
     let task = if [Rule::RouteErrors, Rule::RouteSlow].contains(&problem.rule) {
         task_in_cause(tables, service, problem).or_else(|| serving_task(tables, service, problem))?
     } else if (Rule::OutOfMemory..=Rule::JobFailed).contains(&problem.rule) {
-        failed_task(tables, service, record)?
+        starting_task(tables, service, problem).or_else(|| failed_task(tables, service, record))?
     } else {
         return None;
     };
@@ -300,6 +303,16 @@ fn serving_task<'a>(tables: &'a Tables, service: &Service, problem: &Problem) ->
         .service_tasks(service.id)
         .filter(|task| is_live(task) && task.status.state == TaskState::Running);
     running.max_by_key(|task| is_named(task)).map(AsRef::as_ref)
+}
+
+/// Returns the task that has yet to pass its health check, if the cause is about that and not about an earlier exit.
+fn starting_task<'a>(tables: &'a Tables, service: &Service, problem: &Problem) -> Option<&'a Task> {
+    if !problem.cause.contains(NOT_HEALTHY_YET) {
+        return None;
+    }
+    let mut tasks = tables.service_tasks(service.id);
+    let task = tasks.find(|task| is_live(task) && task.status.state == TaskState::Starting)?;
+    Some(task)
 }
 
 /// Quotes the task that has failed a release. It need not have exited. The revert has replaced it, or removed it if it

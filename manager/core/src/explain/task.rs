@@ -12,6 +12,7 @@ use shoal_syntax::label::STOPPED;
 
 use super::logged_errors;
 use super::{rejoined, remedies};
+use crate::alerts::NOT_HEALTHY_YET;
 use crate::limits::{BACKOFF_RESET_AFTER, SLOW_STOP};
 use crate::names::{node_name, task_name};
 use crate::predicates::{
@@ -397,7 +398,7 @@ fn starting(tables: &Tables, task: &Task) -> Diagnosis {
             )
         }
         TaskState::Ready => format!("is prepared on {node} and about to start"),
-        _ if task.spec.container.health_check.is_some() => format!("was started on {node} and is not healthy yet"),
+        _ if task.spec.container.health_check.is_some() => format!("was started on {node} and {NOT_HEALTHY_YET}"),
         _ => format!("was started on {node}, but its ports accept no connections yet"),
     };
     if !is_node_ready {

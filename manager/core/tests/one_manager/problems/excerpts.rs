@@ -51,6 +51,22 @@ fn a_crash_loop_quotes_a_task_that_has_failed() {
 }
 
 #[test]
+fn a_task_that_does_not_become_healthy_is_quoted_instead_of_its_predecessor() {
+    let mut swarm = Swarm::new();
+    add_channel(&mut swarm, true);
+    let mut spec = with_routes(&[SITE], service("web", 1));
+    spec.task.container.health_check = Some(Default::default());
+    swarm.create(spec);
+    swarm.wait(100);
+    swarm.crashing_image = Some("web");
+    swarm.crashes_like = "done";
+    swarm.wait(1);
+    swarm.crashes_like = "warms-up";
+    let excerpt = next_excerpt(&mut swarm);
+    assert_eq!(state_of_source(&swarm, &excerpt), TaskState::Starting);
+}
+
+#[test]
 fn a_failing_route_quotes_its_running_task() {
     let mut swarm = shop();
     add_channel(&mut swarm, true);
