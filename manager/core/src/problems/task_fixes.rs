@@ -215,7 +215,11 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
         );
     }
     if !was_stopped_by_worker(task) {
-        return format!("{logs} {}", sentence(logged_errors::FOR_EXCEPTION));
+        let advice = format!("{logs} {}", sentence(logged_errors::FOR_EXCEPTION));
+        if servers.is_empty() {
+            return advice;
+        }
+        return format!("{advice} {SEE_USER_COMMANDS}");
     }
     // A container that could not be started has no logs. It has Docker's code for that, or none.
     if task.status.exit.is_none_or(|exit| exit.code == 128) {
