@@ -123,10 +123,11 @@ const FOR_MAIL_REFUSED: &str = "do what the mail server's reply in the log deman
 const FOR_QUERY_MISMATCH: &str = "undo or complete the last change of the schema, so that the type, function, \
     extension, view or constraint that the log names is as the program expects, or deploy the version that matches the \
     database";
-const FOR_EXISTING_TABLE: &str = "if an interrupted run has left it behind, set it aside with ALTER TABLE NAME RENAME TO \
-    OTHER; if the program uses it, mark its migration as applied instead, or make that use IF NOT EXISTS";
-const FOR_DATABASE_TLS: &str = "turn the database's setting ssl on again, as with ALTER SYSTEM SET ssl = on and SELECT \
-    pg_reload_conf(); only if their network is trusted, change the program's sslmode instead";
+const FOR_EXISTING_TABLE: &str = "if the program uses it, mark its migration as applied, or make that use IF NOT \
+    EXISTS; only if an interrupted run has left it behind, set it aside with ALTER TABLE NAME RENAME TO OTHER";
+const FOR_DATABASE_TLS: &str = "if the database has had TLS before, and still has its certificate and key, turn its \
+    setting ssl on again; without them PostgreSQL does not start, so otherwise give it those first, or relax the \
+    program's sslmode if their network is trusted";
 const FOR_QUERY_ERROR: &str = "read that error; if the code has not changed, undo the last change of the database's \
     settings, schema or data that it concerns; restore a backup only if it says that files are damaged or missing";
 const FOR_MISSING_PARTITION: &str = "create the partition for the row that the database's log shows, with CREATE TABLE \
@@ -141,9 +142,9 @@ const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and corre
     succeeded";
 const FOR_CLUSTER_DOWN: &str = "if it should be a single server, remove the setting cluster-enabled, and deploy it; \
     otherwise find the missing server with CLUSTER NODES in redis-cli, and start it";
-const FOR_MISSING_PEER: &str = "find the missing server with INFO replication in redis-cli, and \
-    start it; if it runs, its log says why it cannot connect, as with an old masterauth; only if it is gone for \
-    good, run CONFIG SET min-replicas-to-write 0 on a primary, or REPLICAOF NO ONE on a replica";
+const FOR_MISSING_PEER: &str = "find the missing server with INFO replication in redis-cli, and start it; if it runs, \
+    its log says why it cannot connect, as with an old masterauth; only if it is gone for good, run CONFIG SET \
+    min-replicas-to-write 0 on a primary, or REPLICAOF NO ONE on a replica";
 const FOR_PROTECTED_MODE: &str = "give Redis a password, and the program too; or if only trusted services share its \
     networks, run CONFIG SET protected-mode no in redis-cli, and keep that setting in its command";
 const FOR_REDIS_LOGIN: &str = "make the program's password match requirepass or the ACL user in Redis; if Redis has \
