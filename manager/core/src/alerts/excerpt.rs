@@ -208,13 +208,20 @@ fn is_library_frame(line: &str) -> bool {
 /// Returns whether a line belongs to the report of an uncaught error, but adds nothing to it.
 fn is_crash_noise(text: &str) -> bool {
     let line = text.trim();
-    let is_noisy_property = line
-        .split_once(": ")
-        .is_some_and(|(name, value)| NOISY_PROPERTIES.contains(&name) || value == "undefined,");
     let is_indented = text.starts_with(' ');
     let is_outermost_php_frame = line.starts_with('#') && line.ends_with(" {main}");
     let is_boilerplate = CRASH_BOILERPLATE.iter().any(|start| line.starts_with(start));
-    (is_indented && is_noisy_property) || is_outermost_php_frame || is_boilerplate
+    (is_indented && is_noisy_property(line)) || is_outermost_php_frame || is_boilerplate
+}
+
+/// An error's own message may have lines with the same names, but their values are not JavaScript literals.
+fn is_noisy_property(line: &str) -> bool {
+    let Some((name, value)) = line.trim_end_matches(',').split_once(": ") else {
+        return false;
+    };
+    let is_string = value.starts_with('\'') && value.ends_with('\'');
+    let is_literal = is_string || value.parse::<i64>().is_ok();
+    value == "undefined" || (is_literal && NOISY_PROPERTIES.contains(&name))
 }
 
 fn tells_of_error(line: &str) -> bool {

@@ -186,6 +186,17 @@ fn the_properties_of_a_node_js_error_do_not_displace_its_detail() {
 }
 
 #[test]
+fn the_lines_of_an_error_s_message_are_not_taken_for_properties() {
+    let mut excerpt = Excerpt::default();
+    excerpt.push("Error: Invalid configuration:");
+    excerpt.push("  port: must be a number");
+    assert_eq!(
+        excerpt.lines(),
+        ["Error: Invalid configuration:", "port: must be a number"]
+    );
+}
+
+#[test]
 fn only_the_frames_of_a_ruby_or_php_program_itself_are_quoted() {
     for (line, is_quoted) in [
         ("/app/app.rb:2:in `split'", true),
