@@ -239,10 +239,10 @@ fn last_recovery(tables: &Tables, service: &Service) -> Option<Timestamp> {
     records.retain(|record| family(record.problem.rule) == AVAILABILITY && record.problem.subject.id == id);
     let open = records.iter().filter(|record| record.end.is_none());
     let open_since = open.map(|record| record.problem.since).min();
-    let mut of_site: Vec<_> = tables.problem_records().collect();
-    of_site
-        .retain(|record| is_announced_outage(&record.problem) && record.problem.subject.service == service.spec.name);
-    let ends = records.iter().chain(&of_site).filter_map(|record| Some(record.end?.at));
+    let name = &service.spec.name;
+    let mut outages: Vec<_> = tables.problem_records().collect();
+    outages.retain(|record| is_announced_outage(&record.problem) && record.problem.subject.service == *name);
+    let ends = records.iter().chain(&outages).filter_map(|record| Some(record.end?.at));
     ends.filter(|at| open_since.is_none_or(|since| *at < since)).max()
 }
 
@@ -613,8 +613,11 @@ impl AvailabilityRules<'_> {
     /// Returns whether tasks are replaced for their health during an outage that their route has announced. That message
     /// can name the server for which they wait, which a stopped task no longer shows.
     fn is_announced_hang(&self, tables: &Tables) -> bool {
-        let last_failed = self.slots.last_failed();
-        if !last_failed.is_some_and(|task| task.status.has_failed_health_check()) {
+        let Some(task) = self.slots.last_failed() else {
+            return false;
+        };
+        let has_own_error = last_logged_error(task).is_some_and(|error| !error.may_be_an_effect());
+        if !task.status.has_failed_health_check() || has_own_error {
             return false;
         }
         let mut open: Vec<_> = tables.problem_records().collect();

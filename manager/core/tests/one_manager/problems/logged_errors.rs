@@ -31,7 +31,13 @@ pub(super) fn failure(image: &str, now: Timestamp) -> TaskStatus {
     } else {
         LoggedError::OpenFiles
     };
+    let reason = if image == "logs-and-fails-its-check" {
+        "dockerexec: unhealthy container"
+    } else {
+        ""
+    };
     TaskStatus {
+        error: reason.to_owned(),
         exit: Some(TaskExit {
             code,
             oom_killed: false,
@@ -112,7 +118,11 @@ fn failure_report(swarm: &Swarm, logs: &[(&str, LoggedError)], mount_fault: Opti
 
 #[test]
 fn a_site_that_fails_its_health_check_during_its_outage_gives_no_second_message() {
-    for (failure, is_news) in [("crash", false), ("logs-and-lacks-a-file", true)] {
+    for (failure, is_news) in [
+        ("crash", false),
+        ("logs-and-lacks-a-file", true),
+        ("logs-and-fails-its-check", true),
+    ] {
         let mut swarm = failing_swarm(|_| {}, &[], None);
         swarm.crashes_like = failure;
         for _ in 0..5 {
