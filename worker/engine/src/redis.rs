@@ -29,6 +29,10 @@ const SYSTEM_DIRECTORIES: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"]
 /// Programs of that kind which images add elsewhere.
 const ADDED_LAUNCHERS: [&str; 5] = ["gosu", "su-exec", "tini", "tini-static", "dumb-init"];
 
+/// The shells and system programs that a command may name without a directory.
+const SYSTEM_LAUNCHERS: &str = "ash bash busybox catatonit chpst chroot chrt dash env exec flock ionice nice nohup \
+    numactl prlimit runuser s6-setuidgid setarch setpriv setsid sh stdbuf su sudo taskset time timeout unshare zsh";
+
 /// Returns the host's path of the data directory, if the command certainly turns the append-only file on there.
 pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<PathBuf> {
     // A shell gets the whole command as one argument.
@@ -80,13 +84,23 @@ fn has_several_commands(script: &str) -> bool {
 fn has_own_launcher(words: &[&str]) -> bool {
     let server = words.iter().position(|word| SERVERS.contains(&file_name(word)));
     if let Some(server) = server {
-        return words[..server].iter().any(|word| is_own_program(word));
+        let launchers = &words[..server];
+        return has_unknown_first_program(launchers) || launchers.iter().any(|word| is_own_program(word));
     }
     // The official script starts the server if it gets only options, and otherwise runs its arguments.
     let script = words.iter().position(|word| file_name(word) == OFFICIAL_SCRIPT);
     let (launchers, arguments) = words.split_at(script.map_or(0, |script| script + 1));
     let has_only_options = arguments.first().is_some_and(|word| word.starts_with("--"));
     !has_only_options || launchers.iter().any(|word| is_own_program(word))
+}
+
+/// Only the first word is certain to be a program. A later name may be the value of a launcher's option.
+fn has_unknown_first_program(launchers: &[&str]) -> bool {
+    let Some(first) = launchers.iter().find(|word| file_name(word) != OFFICIAL_SCRIPT) else {
+        return false;
+    };
+    let is_known = ADDED_LAUNCHERS.contains(first) || SYSTEM_LAUNCHERS.split(' ').any(|name| name == *first);
+    !is_known && !first.contains('/')
 }
 
 fn is_own_program(word: &str) -> bool {
@@ -176,6 +190,14 @@ mod tests {
             ),
             ("env|HOME=/data|redis-server|--appendonly|yes", Some("/volume")),
             ("/convert|redis-server|--appendonly|yes", None),
+            ("convert|redis-server|--appendonly|yes", None),
+            ("docker-entrypoint.sh|convert|redis-server|--appendonly|yes", None),
+            (
+                "bash|-eo|pipefail|-c|exec redis-server --appendonly yes",
+                Some("/volume"),
+            ),
+            ("timeout|1h|redis-server|--appendonly|yes", Some("/volume")),
+            ("tini|-p|SIGTERM|--|redis-server|--appendonly|yes", Some("/volume")),
             ("docker-entrypoint.sh|redis-server|--appendonly|yes", Some("/volume")),
             ("gosu|redis|nice|redis-server|--appendonly|yes", Some("/volume")),
             ("redis-server", None),
