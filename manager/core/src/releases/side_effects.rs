@@ -65,7 +65,7 @@ fn effects_on_data(tables: &Tables, current: Option<&ServiceSpec>, earlier: Opti
             clauses.extend(other_server(tables, current, earlier));
             if let Some(data) = newer_data(tables, current, earlier) {
                 clauses.push(format!(
-                    "starts an earlier image of {} on {data}, whose files the newer image may have converted",
+                    "starts a previous image of {} on {data}, whose files the current image may have converted",
                     current.name
                 ));
             }

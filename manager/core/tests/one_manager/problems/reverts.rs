@@ -379,7 +379,7 @@ fn a_site_goes_back_alone_if_a_rollback_would_downgrade_its_database() {
     release_all(&mut swarm, vec![database("db", "db:2", 1), site("web:2")]);
     swarm.wait(20);
     let fix = fix_for_failing_site(&mut swarm);
-    assert!(fix.contains("starts an earlier image of shop_db on data"), "{fix}");
+    assert!(fix.contains("starts a previous image of shop_db on data"), "{fix}");
     assert_eq!(fix.split('`').nth(1), Some("shoal service rollback shop_web"));
 }
 
