@@ -8,13 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_api::types::{Service, ServiceMode, Task, TaskState, UpdateState};
+use shoal_api::types::{Service, ServiceMode, Task, TaskState, UpdateState, Version};
 use shoal_client::limits::{FAILURES_MAX, STABLE_FOR};
 use shoal_client::services::is_stopped;
 use shoal_console::error::daemon_text;
 use shoal_console::human::{ellipsis, short_id};
 use shoal_console::screen::{COUNTDOWN, Line};
 use shoal_syntax::human::counted;
+use shoal_syntax::label::SCHEDULE_HISTORY;
 use shoal_syntax::reason::UpdateReason;
 
 use crate::limits::{PROGRESS_ERROR_WIDTH, PROGRESS_LINES_MAX};
@@ -84,6 +85,8 @@ pub(crate) struct Progress {
     already_ended: Option<BTreeSet<String>>,
     /// For each position, the IDs of the tasks that have failed since a task last ran or completed there.
     failures: BTreeMap<TaskPosition, BTreeSet<String>>,
+    /// The first run of a scheduled job that was seen with a task of the current spec.
+    awaited_run: Option<Version>,
 }
 
 /// A task's position in its service: its slot, or its node in a global service.
@@ -122,6 +125,7 @@ impl Progress {
             regressed: false,
             already_ended: None,
             failures: BTreeMap::new(),
+            awaited_run: None,
         }
     }
 
@@ -159,6 +163,7 @@ impl Progress {
         lines.extend(task_lines(poll, &counts));
         if let Some(verdict) = self
             .update_verdict(poll)
+            .or_else(|| self.overtaken_run_verdict(poll))
             .or_else(|| job_verdict(poll, &counts, self.goal))
         {
             return (lines, verdict);
@@ -196,6 +201,28 @@ impl Progress {
             | UpdateState::RollbackStarted
             | UpdateState::RollbackCompleted => None,
         }
+    }
+
+    /// Returns the verdict once the awaited run of a scheduled job has ended and another has begun. A job whose runs
+    /// follow each other without a gap never waits for its next run.
+    fn overtaken_run_verdict(&mut self, poll: &ServicePoll) -> Option<Verdict> {
+        let job = poll.service.job_status.as_ref()?;
+        job.next_execution?;
+        let tasks_of = |run| poll.tasks.iter().filter(move |task| task.job_iteration == Some(run));
+        if self.awaited_run.is_none() && tasks_of(job.job_iteration).next().is_some() {
+            self.awaited_run = Some(job.job_iteration);
+        }
+        let run = self.awaited_run?;
+        if run == job.job_iteration || tasks_of(run).any(|task| task.status.state <= TaskState::Running) {
+            return None;
+        }
+        if self.goal == Goal::ForcedUpdate
+            && let Some(reason) = run_failure(&poll.service, &Vec::from_iter(tasks_of(run)))
+        {
+            return Some(Verdict::Failed { reason });
+        }
+        let message = update_message(&poll.service);
+        Some(Verdict::Scheduled { message })
     }
 
     /// Records whether the service has all its tasks, and returns how long it must still keep them.
@@ -330,6 +357,23 @@ fn job_verdict(poll: &ServicePoll, counts: &TaskCounts<'_>, goal: Goal) -> Optio
         }
     }
     job_interruption(poll, counts).map(|reason| Verdict::JobInterrupted { reason })
+}
+
+/// Returns a failure reason unless the tasks of an ended run show that it has succeeded.
+fn run_failure(service: &Service, tasks: &[&Task]) -> Option<String> {
+    let position = |task: &&Task| task_position(service, task);
+    let positions: BTreeSet<TaskPosition> = tasks.iter().map(position).collect();
+    let complete = tasks.iter().filter(|task| task.status.state == TaskState::Complete);
+    let done: BTreeSet<TaskPosition> = complete.map(position).collect();
+    if desired_tasks(service, positions.len()).is_some_and(|desired| done.len() as u64 >= desired) {
+        return None;
+    }
+    let unfinished = tasks.iter().filter(|task| !done.contains(&position(task)));
+    Some(match unfinished.max_by_key(|task| task.created_at) {
+        Some(task) if task.status.state == TaskState::Shutdown => "the run was stopped before it finished".to_owned(),
+        Some(task) => format!("the run failed: {}", failure_text(task)),
+        None => format!("the run's result is unknown, because the next one has removed it: raise {SCHEDULE_HISTORY}"),
+    })
 }
 
 /// Returns a failure reason if a global job cannot finish: the managers have stopped some of its tasks, and all others

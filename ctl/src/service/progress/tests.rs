@@ -370,6 +370,56 @@ fn a_job_between_two_runs_is_not_waited_for() {
 }
 
 #[test]
+fn a_forced_run_is_judged_although_the_next_one_follows_at_once() {
+    let poll_with = |states: &[TaskState]| {
+        let mut service = Service::default();
+        service.spec.mode.replicated_job = Some(ReplicatedJob::default());
+        service.update_status = Some(UpdateStatus {
+            state: Some(UpdateState::Updating),
+            ..UpdateStatus::default()
+        });
+        let mut tasks = Vec::new();
+        for (index, state) in (1..).zip(states) {
+            service.job_status = Some(JobStatus {
+                job_iteration: Version { index },
+                next_execution: Some(Timestamp::default()),
+                ..JobStatus::default()
+            });
+            tasks.push(Task {
+                job_iteration: Some(Version { index }),
+                ..task(0, *state)
+            });
+        }
+        poll_of(service, tasks)
+    };
+    let verdict_after = |state| {
+        let mut progress = Progress::new(Goal::ForcedUpdate);
+        let (_, first) = progress.observe(seconds(0), &poll_with(&[TaskState::Running]));
+        assert_eq!(first, Verdict::Wait);
+        progress.observe(seconds(1), &poll_with(&[state, TaskState::Running])).1
+    };
+    assert_eq!(verdict_after(TaskState::Running), Verdict::Wait);
+    assert!(matches!(verdict_after(TaskState::Complete), Verdict::Scheduled { .. }));
+    assert!(matches!(verdict_after(TaskState::Failed), Verdict::Failed { .. }));
+    assert!(matches!(verdict_after(TaskState::Shutdown), Verdict::Failed { .. }));
+
+    let mut pair = service(0);
+    pair.spec.mode = ServiceMode {
+        replicated_job: Some(ReplicatedJob {
+            total_completions: Some(2),
+            ..ReplicatedJob::default()
+        }),
+        ..ServiceMode::default()
+    };
+    let failed = task(0, TaskState::Failed);
+    let retried = task(0, TaskState::Complete);
+    let other = task(1, TaskState::Complete);
+    assert_eq!(run_failure(&pair, &[&failed, &retried, &other]), None);
+    assert!(run_failure(&pair, &[&failed, &other]).unwrap().contains("failed"));
+    assert!(run_failure(&pair, &[]).unwrap().contains("unknown"));
+}
+
+#[test]
 fn many_tasks_show_only_the_total() {
     let (lines, _) = Progress::new(Goal::Update).observe(seconds(0), &poll_of(service(21), Vec::new()));
     assert_eq!(render(&lines), "overall progress: 0 out of 21 tasks None\n");
