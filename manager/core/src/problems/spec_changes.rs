@@ -1,8 +1,8 @@
 //! Compares two specs of a service, and says what differs without quoting a value that may be a secret.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_proto::model::{Mount, SecretOrConfigRef, ServiceSpec};
+use shoal_proto::model::{ContainerSpec, Mount, SecretOrConfigRef, ServiceSpec};
 use shoal_syntax::human::byte_size;
 use shoal_syntax::label::{DEVICES, ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE, SCHEDULE, SHM_SIZE};
 
@@ -11,6 +11,9 @@ use crate::limits::CHANGES_NAMED_MAX;
 use crate::named_hosts::{has_only_internal_networks, networks};
 use crate::releases::replaced_volumes::replaced_volumes;
 use crate::store::Tables;
+
+/// Parts of the names of options whose value may be a secret, even if it looks like another option.
+const SECRET_OPTIONS: [&str; 5] = ["auth", "key", "pass", "secret", "token"];
 
 /// Describes each kind of change that could make requests fail.
 pub(super) fn risky_changes(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
@@ -108,6 +111,7 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     }
     let old = &before.task.container;
     let new = &after.task.container;
+    let command = changed_command(&command_line(old), &command_line(new));
     let environment = changed_environment(&old.env, &new.env);
     let secrets = changed_secrets(&old.secrets_and_configs, &new.secrets_and_configs);
     let mounts = changed_mounts(&old.mounts, &new.mounts);
@@ -117,7 +121,7 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
             "image digest",
             old.image != new.image && short_image(before) == short_image(after),
         ),
-        ("command", old.command != new.command || old.args != new.args),
+        (command.as_str(), old.command != new.command || old.args != new.args),
         (environment.as_str(), old.env != new.env),
         (mounts.as_str(), old.mounts != new.mounts),
         (secrets.as_str(), old.secrets_and_configs != new.secrets_and_configs),
@@ -136,14 +140,11 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
         ),
         ("security options", old.privileges != new.privileges),
         ("networks", before.task.networks != after.task.networks),
-        (
-            "host names or DNS",
-            old.hostname != new.hostname || old.hosts != new.hosts || old.dns != new.dns,
-        ),
-        (
-            "ulimits or sysctls",
-            old.ulimits != new.ulimits || old.sysctls != new.sysctls,
-        ),
+        ("hostname", old.hostname != new.hostname),
+        ("extra_hosts", old.hosts != new.hosts),
+        ("DNS settings", old.dns != new.dns),
+        ("ulimits", old.ulimits != new.ulimits),
+        ("sysctls", old.sysctls != new.sysctls),
         (
             "reservations",
             before.task.resources.reservations != after.task.resources.reservations,
@@ -172,6 +173,52 @@ pub(super) fn changes(before: &ServiceSpec, after: &ServiceSpec) -> String {
     } else {
         "restarted".to_owned()
     }
+}
+
+fn command_line(container: &ContainerSpec) -> Vec<&str> {
+    container
+        .command
+        .iter()
+        .chain(&container.args)
+        .map(String::as_str)
+        .collect()
+}
+
+/// Names the first few options that differ.
+fn changed_command(old: &[&str], new: &[&str]) -> String {
+    let old = options(old);
+    let new = options(new);
+    let mut parts = Vec::new();
+    for (name, values) in &old {
+        match new.get(name) {
+            None => parts.push(format!("removed {name}")),
+            Some(others) if others != values => parts.push(format!("set {name}")),
+            Some(_) => {}
+        }
+    }
+    for name in new.keys().filter(|name| !old.contains_key(*name)) {
+        parts.push(format!("added {name}"));
+    }
+    with_details("command", parts)
+}
+
+/// Returns the long options and PostgreSQL's `-c` settings, with their values. A short option is left out, because it
+/// may contain its value, as in `-pSECRET`.
+fn options<'a>(words: &[&'a str]) -> BTreeMap<&'a str, Vec<&'a str>> {
+    let is_usual = |byte: u8| byte.is_ascii_lowercase() || b"-_.".contains(&byte);
+    let mut options: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (index, word) in words.iter().enumerate() {
+        let next = words.get(index + 1).filter(|next| !next.starts_with('-'));
+        let (name, value) = word.split_once('=').unwrap_or((word, next.unwrap_or(&"")));
+        let is_long_option = name.starts_with("--") && name != "--";
+        let previous = words[..index].last().copied().unwrap_or_default();
+        let is_setting = word.contains('=') && previous == "-c";
+        let may_be_secret = !previous.contains('=') && SECRET_OPTIONS.iter().any(|part| previous.contains(part));
+        if (is_long_option || is_setting) && !may_be_secret && name.bytes().all(is_usual) {
+            options.entry(name).or_default().push(value);
+        }
+    }
+    options
 }
 
 /// Names the first few variables that differ.
@@ -294,6 +341,26 @@ mod tests {
             ),
         ] {
             assert_eq!(changed_environment(&list(old), &list(new)), expected);
+        }
+    }
+
+    #[test]
+    fn options_are_named_without_their_values() {
+        for (old, new, expected) in [
+            (
+                "redis --port 1 --save",
+                "redis --port=2 --requirepass --hunter",
+                "command [set --port, removed --save, added --requirepass]",
+            ),
+            (
+                "postgres -c fsync=on",
+                "postgres -c fsync=on -c work_mem=1",
+                "command [added work_mem]",
+            ),
+            ("mysql", "mysql -phunter hunter=2 --Hunter2", "command"),
+        ] {
+            let words = |command: &'static str| Vec::from_iter(command.split(' '));
+            assert_eq!(changed_command(&words(old), &words(new)), expected);
         }
     }
 
