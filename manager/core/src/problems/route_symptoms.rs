@@ -341,7 +341,14 @@ fn unexplained(service: &Service, needed: &[&Service], fault: Option<ProbeFault>
             let pages = format!("{} shows which pages fail.", failed_requests_command(name));
             vec![read, pages, restart]
         }
-        Some(ProbeFault::Connection | ProbeFault::NoSignInService) => vec![read, restart],
+        Some(ProbeFault::Connection) => {
+            let protocol = format!(
+                "If it has begun to expect HTTPS on the route's port, make it serve plain HTTP there, or set the label \
+                 {ROUTE_TASK_TLS} to a name in its certificate."
+            );
+            vec![read, restart, protocol]
+        }
+        Some(ProbeFault::NoSignInService) => vec![read, restart],
     };
     if !needed.is_empty() && fault != Some(ProbeFault::Connection) {
         causes.push(format!("The site may need {}.", names.join(", ")));
