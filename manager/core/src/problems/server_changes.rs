@@ -102,10 +102,20 @@ pub(super) fn restarted_server(
                 " If job {job} fills {name}, run it again with {}.",
                 restart_command(job)
             );
+        } else if has_crashed_before(tables, server, at) {
+            cause += " Or its crash has lost data that it does not save at once, such as the rows of PostgreSQL's \
+                      unlogged tables or the latest keys of Redis.";
+            fix += " If such data is missing, fill it in again.";
         }
         return Some((cause, fix));
     }
     None
+}
+
+/// Returns whether one of the server's tasks failed at about the time at which its successor was created.
+fn has_crashed_before(tables: &Tables, server: &Service, restarted_at: Timestamp) -> bool {
+    let mut tasks = tables.service_tasks(server.id);
+    tasks.any(|task| has_failed(task) && restarted_at < task.status.timestamp + SLOW_START)
 }
 
 /// Returns the name of a job of the stack that uses the server, if the server keeps nothing across a restart.
