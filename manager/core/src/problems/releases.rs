@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use shoal_proto::model::{
     PRE_START, ProblemRecord, ReleaseFailure, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service,
-    StackRevision, Timestamp, UpdateReason,
+    StackRevision, Task, Timestamp, UpdateReason,
 };
 
-use super::check::{Check, sentence, stack_subject};
+use super::check::{AVAILABILITY, Check, Subject, Suspect, family, sentence, stack_subject};
 use super::reverts::describe_leftovers;
 use super::rollbacks::{Suspicion, by_author, revision_name, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
@@ -76,12 +76,72 @@ fn is_reported_by_tasks(check: &mut Check<'_>, service: &Service, revision: &Sta
 
 /// Returns whether the message about a site's outage has named the revision as its cause.
 fn is_blamed_by_route(tables: &Tables, revision: &StackRevision) -> bool {
-    let name = format!("{} ", revision_name(revision));
-    tables.problem_records().any(|record| {
-        let problem = &record.problem;
-        let is_new = record.meta.created_at > revision.meta.created_at;
-        problem.rule == Rule::RouteErrors && is_new && problem.caused_by.is_none() && problem.cause.contains(&name)
-    })
+    tables.problem_records().any(|record| is_blamed_by(record, revision))
+}
+
+fn is_blamed_by(record: &ProblemRecord, revision: &StackRevision) -> bool {
+    let problem = &record.problem;
+    let is_new = record.meta.created_at > revision.meta.created_at;
+    let is_announced = problem.rule == Rule::RouteErrors && is_new && problem.caused_by.is_none();
+    is_announced && problem.cause.contains(&format!("{} ", revision_name(revision)))
+}
+
+/// Lets the message about a site's outage stand for the failure of a server, if it has blamed that server's release. The
+/// site is announced first, because a release gives its servers more time to start.
+pub(super) fn relate_to_blaming_site(check: &mut Check<'_>, server: &Service) {
+    let tables = check.tables;
+    let Some(finding) = check.availability() else { return };
+    let Some(revision) = last_revision(tables, server) else {
+        return;
+    };
+    let name = &server.spec.name;
+    let is_server = tables.route_spec(server.id).is_none() && !server.spec.mode.is_job();
+    if !is_server || !changes_tasks_of(tables, &revision, name) {
+        return;
+    }
+    // The failure of a server that has worked since its release is another incident.
+    let mut tasks = tables.service_tasks(server.id);
+    if tasks.any(|task| task.meta.created_at >= revision.meta.created_at && ran_steadily(task)) {
+        return;
+    }
+    let mut open: Vec<_> = tables.problem_records().collect();
+    open.retain(|record| record.end.is_none());
+    let mut own = open.clone();
+    own.retain(|record| family(record.problem.rule) == AVAILABILITY && record.problem.subject.service == *name);
+    if own.iter().any(|record| record.problem.caused_by.is_none()) {
+        return;
+    }
+    for record in open {
+        // The site's record gets new texts while it is open.
+        let key = Some(record.problem.key());
+        let is_linked = own
+            .iter()
+            .any(|own| own.problem.caused_by == key && own.meta.created_at > revision.meta.created_at);
+        let blames_server = is_blamed_by(record, &revision) && record.problem.cause.contains(name);
+        if record.problem.rule == Rule::RouteErrors && (is_linked || blames_server) {
+            let route = Subject::Route(record.problem.subject.id.clone());
+            finding.suspects.push(Suspect::possible(route, Rule::RouteErrors));
+        }
+    }
+}
+
+/// Returns whether the task has ended after it had run for longer than a start takes.
+fn ran_steadily(task: &Task) -> bool {
+    let status = &task.status;
+    status
+        .running_since()
+        .is_some_and(|since| status.timestamp.since(since) >= SLOW_START)
+}
+
+/// Returns whether the revision has changed the tasks of the service with this name.
+fn changes_tasks_of(tables: &Tables, revision: &StackRevision, name: &str) -> bool {
+    let Some(entry) = tables.entry_named(revision.id, name) else {
+        return false;
+    };
+    match (&entry.before, &entry.after) {
+        (Some(before), Some(after)) => before.task != after.task,
+        (None, _) | (_, None) => false,
+    }
 }
 
 /// Returns whether the revision's problem has ended, as it does after a deploy that changes nothing.
@@ -257,7 +317,7 @@ fn hidden_by_volume(tables: &Tables, revision: &StackRevision, failure: &Release
 /// Returns the rollback of a failed release that has left its change of the service's tasks in place.
 fn missing_revert(check: &Check<'_>, revision: &StackRevision, name: &str) -> Option<Suspicion> {
     let entry = check.tables.entry_named(revision.id, name)?;
-    let changes_tasks = entry.before.as_ref()?.task != entry.after.as_ref()?.task;
+    let changes_tasks = changes_tasks_of(check.tables, revision, name);
     if revision.state != RevisionState::Failed || !entry.is_applied() || !changes_tasks {
         return None;
     }

@@ -129,6 +129,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
         relate_to_other_change(check, service);
     }
     relate_to_release(check, service, suspicion, has_own_fix);
+    releases::relate_to_blaming_site(check, service);
     if is_failing
         && !has_kills
         && let Some(task) = availability.slots.last_failed()

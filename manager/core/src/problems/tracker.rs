@@ -205,6 +205,10 @@ impl Tracker {
         if cause.is_none_or(|cause| cause.cleared.is_some() || cause.severity() < finding.problem.severity) {
             finding.cause = None;
         }
+        // A site's outage can stand for its server's failure, which in turn may explain the exits of the site's tasks.
+        if finding.cause.as_ref().is_some_and(|cause| !self.can_link(&key, cause)) {
+            finding.cause = None;
+        }
         finding.problem.since = finding.problem.since.min(now);
         let suspects = std::mem::take(&mut finding.suspects);
         if finding.cause.is_none() {

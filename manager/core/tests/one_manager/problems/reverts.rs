@@ -6,12 +6,13 @@ use shoal_manager_core::{Input, second_writer_warning};
 use shoal_proto::model::{
     ActorKind, ControlReply, ControlRequest, HealthReport, Id, Mount, MountKind, NetworkAttachmentSpec, NetworkSpec,
     OneOff, ProbeFault, ProbeFinding, Release, ReleasePolicy, ReleaseTarget, RevisionId, RevisionState, Rollback, Rule,
-    SecretOrConfigId, SecretOrConfigKind, ServiceSpec, StackSpecs, VolumeOptions,
+    SecretOrConfigId, SecretOrConfigKind, ServiceSpec, Severity, StackSpecs, VolumeOptions,
 };
 
 use super::advice::{edit_web, probed};
 use super::causes::{expect, labelled};
 use super::incidents::with_volume;
+use super::waits::task;
 use super::{SITE, Swarm, WORKER_SESSION, in_stack, service, with_routes, worker};
 use crate::host::{SESSION, node, web};
 use crate::routes::labels;
@@ -792,4 +793,25 @@ fn a_service_that_a_reverted_release_has_broken_gets_no_message_of_its_own() {
     assert_eq!(swarm.recorded(), [(Rule::ReleaseFailed, true)]);
     let cause = &swarm.announced()[0].problem.cause;
     assert!(cause.contains("shop_cache: changed image"), "{cause}");
+}
+
+#[test]
+fn a_site_s_message_stands_for_the_database_whose_release_it_blames() {
+    for image in ["crash", "hang", "warms-up"] {
+        let mut swarm = Swarm::new();
+        swarm.set_label("shoal.alert-delay", "30s").unwrap();
+        for spec in [database("db", "db:1", 1), site("web:1")] {
+            swarm.release(spec, true);
+            swarm.wait(1000);
+        }
+        swarm.release(database("db", image, 1), true);
+        for _ in 0..180 {
+            swarm.wait(5);
+            let is_reverted = task(&swarm, "shop_db").spec.container.image == "db:1";
+            swarm.fail_routes(if is_reverted { &[] } else { &[SITE] });
+        }
+        let mut records = swarm.records(false);
+        records.retain(|record| record.problem.caused_by.is_none() && record.problem.severity > Severity::Info);
+        assert_eq!(records.len(), 1, "{image}: {records:#?}");
+    }
 }
