@@ -10,8 +10,8 @@ use std::net::IpAddr;
 use shoal_proto::format::FormatVersion;
 use shoal_proto::model::{
     Actor, Announced, ControlError, ControlReply, ControlRequest, FloatingAddressView, FloatingStatus, HealthReport,
-    Node, NodeId, ProblemEnd, Rule, RunState, Service, ServiceId, StackRevision, Survival, Timestamp, VolumeRecord,
-    Workload,
+    Node, NodeId, ProblemEnd, ProblemRecord, Rule, RunState, Service, ServiceId, StackRevision, Survival, Timestamp,
+    VolumeRecord, Workload,
 };
 
 use super::check::{Check, Key, Maintenance, MaintenancePhase, Observations, Subject};
@@ -129,6 +129,7 @@ impl Controller {
                 self.dirty
                     .extend(versions.filter_map(|record| data_left_behind(record)));
             }
+            Change::ProblemRecord(record) => self.on_record_change(record, tables),
             Change::AlertChannel(channel) => self.dirty.extend(channel.id(|channel| Subject::Channel(channel.id))),
             Change::MaintenanceRun(_) => self.on_run_change(tables, now),
             Change::Cluster(_) | Change::Certificate(_) => {
@@ -137,6 +138,20 @@ impl Controller {
                 self.slow_pass_at = self.slow_pass_at.min(now + PROBLEM_PERIOD)
             }
             _ => {}
+        }
+    }
+
+    /// Marks the stack of a site whose errors have just been recorded. That message may stand for a pending problem of
+    /// the stack's release or servers.
+    fn on_record_change(&mut self, change: &Difference<ProblemRecord>, tables: &Tables) {
+        if change.before.is_none()
+            && let Some(record) = &change.after
+            && record.problem.rule == Rule::RouteErrors
+            && let Some(stack) = &record.problem.subject.stack
+        {
+            let services = tables.stack_services(stack);
+            self.dirty.extend(services.map(|service| Subject::Service(service.id)));
+            self.dirty.insert(Subject::Stack(stack.clone()));
         }
     }
 

@@ -1,15 +1,16 @@
 //! Reports failed releases as problems. A *release* is the deploy of a stack's revision, or the update of one service.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    PRE_START, ProblemRecord, ReleaseFailure, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service,
+    PRE_START, ProbeFault, ProblemRecord, ReleaseFailure, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service,
     StackRevision, Task, Timestamp, UpdateReason,
 };
 
 use super::check::{AVAILABILITY, Check, Subject, Suspect, family, sentence, stack_subject};
-use super::reverts::describe_leftovers;
+use super::reverts::{describe_leftovers, has_left_migration};
 use super::rollbacks::{Suspicion, by_author, revision_name, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
 use super::spec_changes::{changes, risky_changes, serves_differently};
@@ -163,7 +164,7 @@ fn revision_to_report(check: &Check<'_>, stack: &str) -> Option<Arc<StackRevisio
         .rfind(|revision| revision.state != RevisionState::Recorded);
     if let Some(release) = last_release
         && release.state == RevisionState::Reverted
-        && check.now.since(release.meta.updated_at) < SLOW_START
+        && check.now.since(release.meta.updated_at) < RELEASE_MESSAGE_WAIT + SLOW_START
         && newest_failure(check).is_none_or(|record| record.meta.created_at < release.meta.created_at)
     {
         return Some(Arc::clone(release));
@@ -285,6 +286,7 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
         cause = format!("{cause} It was released{}.", by_author(revision));
     }
     let rollback = missing_revert(check, revision, &failure.service);
+    let may_have_broken_site = has_left_migration(check.tables, revision) && has_unannounced_outage(check, stack);
     let title = format!("Revision {number} of stack {stack} {outcome}");
     let finding = check.add(Rule::ReleaseFailed, &title, &cause, &fix);
     finding.problem.since = at;
@@ -297,6 +299,11 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
         // more.
         finding.delay = Duration::from_mins(1);
     }
+    if may_have_broken_site {
+        // If the earlier version fails too, the site's own problem names this release and replaces this message.
+        finding.expected_until = *since + RELEASE_MESSAGE_WAIT;
+        return;
+    }
     if probe_failure(failure).is_none() {
         return;
     }
@@ -307,6 +314,28 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
         // Wait for the site's own `route_errors` problem, which may name this release and replace this message.
         finding.expected_until = *since + ROUTE_DOWN_DELAY;
     }
+}
+
+/// Returns whether a node reports that a site of the stack is down, and its route has no record yet.
+fn has_unannounced_outage(check: &Check<'_>, stack: &str) -> bool {
+    let tables = check.tables;
+    let mut failing = BTreeSet::new();
+    for report in check.observed.reports.values() {
+        let down = report.failing_routes.iter().filter(|route| route.is_down);
+        failing.extend(down.map(|route| &route.url));
+        let probes = report
+            .route_probes
+            .iter()
+            .filter(|probe| probe.fault != ProbeFault::Slow);
+        failing.extend(probes.map(|probe| &probe.url));
+    }
+    let specs = tables
+        .stack_services(stack)
+        .filter_map(|service| tables.route_spec(service.id));
+    specs.flat_map(|spec| spec.to_tasks()).any(|route| {
+        let record = tables.newest_problem_record(&format!("{}:{route}", Rule::RouteErrors));
+        failing.contains(&route.to_string()) && record.is_none_or(|record| record.end.is_some())
+    })
 }
 
 fn hidden_by_volume(tables: &Tables, revision: &StackRevision, failure: &ReleaseFailure) -> Option<String> {

@@ -120,7 +120,7 @@ fn is_reverted_deploy(revision: &StackRevision) -> bool {
 }
 
 /// Returns whether the revision was reverted after one of its `pre_start` steps or jobs had run.
-fn has_left_migration(tables: &Tables, revision: &StackRevision) -> bool {
+pub(super) fn has_left_migration(tables: &Tables, revision: &StackRevision) -> bool {
     is_reverted_deploy(revision) && tables.entries_of(revision.id).iter().any(|entry| has_run_job(entry))
 }
 

@@ -305,6 +305,20 @@ fn a_migration_that_outlasts_its_revert_explains_the_errors() {
     assert_eq!(problem.fix.split('`').nth(1), Some("shoal up"), "{problem:?}");
 }
 
+#[test]
+fn a_reverted_release_whose_migration_keeps_the_site_down_gives_one_message() {
+    for (stays_down, rule) in [(true, Rule::RouteErrors), (false, Rule::ReleaseFailed)] {
+        let mut swarm = release_with_migration("crash", "migrate");
+        swarm.fail_routes(&[SITE]);
+        swarm.wait(50);
+        if !stays_down {
+            swarm.fail_routes(&[]);
+        }
+        swarm.wait(300);
+        assert_eq!(swarm.recorded(), [(rule, true)]);
+    }
+}
+
 /// Returns the fix of the only announced problem, once the site has failed for long enough.
 fn fix_for_failing_site(swarm: &mut Swarm) -> String {
     swarm.wait(10);
