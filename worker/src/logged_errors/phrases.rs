@@ -77,6 +77,9 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "database disk image is malformed",
             "file is not a database",
             "database page corruption",
+            "doesn't exist in engine",
+            "is marked as crashed",
+            "index for table *is corrupt",
             "bad file format reading the append only file",
             "missing chunk number *for toast value",
             "unable to obtain the aof file",
@@ -129,6 +132,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         &[
             "permission denied for ",
             "command denied to user",
+            "access denied for user *to database",
             "violates row-level security policy",
             "noperm *has no permissions",
             "must be owner of ",
@@ -161,6 +165,12 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "column reference *is ambiguous",
             "materialized view *has not been populated",
             "could not access file \"$libdir/",
+            "illegal mix of collations",
+            "references invalid table(s)",
+            "isn't in group by",
+            "incompatible with sql_mode",
+            "column count doesn't match",
+            "the user specified as a definer",
         ],
     ),
     (
@@ -201,6 +211,9 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "exceeds temp_file_limit",
             "stack depth limit exceeded",
             "bigger than 'max_allowed_packet'",
+            "more than max_join_size rows",
+            "more than max_prepared_stmt_count",
+            "out of sort memory",
         ],
     ),
     (
@@ -223,7 +236,11 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
     (LoggedError::ClusterDown, &["clusterdown "]),
     (
         LoggedError::ExpiredPassword,
-        &["has an expired password", "your password has expired"],
+        &[
+            "has an expired password",
+            "your password has expired",
+            "you must set password before",
+        ],
     ),
     (
         LoggedError::RedisLogin,
@@ -249,6 +266,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "too many clients already",
             "remaining connection slots are reserved",
             "too many connections",
+            "has exceeded the 'max_user_connections'",
+            "more than 'max_user_connections'",
             "max number of clients reached",
         ],
     ),
@@ -275,7 +294,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
     (LoggedError::ReadOnlyReplica, &["write against a read only replica"]),
     (
         LoggedError::ReadOnlyDatabase,
-        &["in a read-only transaction", "with the --read-only option"],
+        &["in a read-only transaction", "server is running with the *read-only"],
     ),
     (
         LoggedError::QueryTimeout,
@@ -283,6 +302,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "due to statement timeout",
             "terminating connection due to idle",
             "maximum statement execution time exceeded",
+            "max_statement_time exceeded",
         ],
     ),
     (
@@ -296,7 +316,11 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
     (LoggedError::SequenceExhausted, &["reached maximum value of sequence"]),
     (
         LoggedError::DuplicateKey,
-        &["duplicate key value violates", "duplicate entry '"],
+        &[
+            "duplicate key value violates",
+            "duplicate entry '",
+            "unique constraint failed",
+        ],
     ),
     (LoggedError::ProtectedMode, &["is running in protected mode"]),
     (LoggedError::ClosedDatabase, &["is not currently accepting connections"]),
@@ -307,6 +331,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "pg_hba.conf rejects",
             "is not permitted to log in",
             "is not allowed to connect to this",
+            "account is locked",
+            "has exceeded the 'max_",
         ],
     ),
     (
@@ -328,6 +354,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "is out of range for type",
             "numeric field overflow",
             "data too long for column",
+            "out of range value for column",
         ],
     ),
     (
@@ -343,6 +370,14 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "a foreign key constraint fails",
             "doesn't have a default value",
             "not null constraint failed",
+            "foreign key constraint failed",
+            "check constraint failed",
+            "column '*' cannot be null",
+            "constraint `*` failed for",
+            "check constraint '*' is violated",
+            "data truncated for column",
+            "incorrect date*value: '",
+            "incorrect integer value: '",
         ],
     ),
     (LoggedError::Deadlock, &["deadlock detected", "deadlock found when"]),
@@ -707,6 +742,11 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "simpleerror: ",
             "socketclosedunexpectedlyerror",
             "redis.exceptions.responseerror",
+            "pymysql.err.",
+            "mysqldb.*error: ",
+            "mysqli_sql_exception",
+            "mysql2::error",
+            "sqlstate: '",
         ],
     ),
     // nginx ends any other error in its configuration with the file's path.
@@ -792,6 +832,59 @@ fn find_phrase<'a>(line: &'a str, phrase: &str) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_errors_of_mariadb_are_recognized() {
+        for (message, error) in [
+            ("Access denied, this account is locked", LoggedError::AccessRule),
+            (
+                "User 'q' has exceeded the 'max_queries_per_hour' resource",
+                LoggedError::AccessRule,
+            ),
+            (
+                "Access denied for user 'app'@'%' (using password: YES)",
+                LoggedError::Login,
+            ),
+            (
+                "Access denied for user 'app'@'%' to database 'other'",
+                LoggedError::Privilege,
+            ),
+            (
+                "You must SET PASSWORD before executing this statement",
+                LoggedError::ExpiredPassword,
+            ),
+            ("Column 'a' cannot be null", LoggedError::RefusedValue),
+            ("CONSTRAINT `t.c` failed for `shop`.`t`", LoggedError::RefusedValue),
+            (
+                "Out of range value for column 'id' at row 1",
+                LoggedError::ValueTooLarge,
+            ),
+            (
+                "View 'shop.w' references invalid table(s) or column(s)",
+                LoggedError::QueryMismatch,
+            ),
+            (
+                "Query execution was interrupted (max_statement_time exceeded)",
+                LoggedError::QueryTimeout,
+            ),
+            (
+                "Can't create more than max_prepared_stmt_count statements",
+                LoggedError::DatabaseLimit,
+            ),
+            (
+                "Index for table 'm' is corrupt; try to repair it",
+                LoggedError::DamagedData,
+            ),
+            (
+                "The MariaDB server is running with the --read-only option",
+                LoggedError::ReadOnlyDatabase,
+            ),
+            ("You have an error in your SQL syntax", LoggedError::QueryError),
+        ] {
+            let line = format!("pymysql.err.OperationalError: (1, \"{message}\")");
+            assert_eq!(recognize(&line), Some(error), "{line}");
+        }
+    }
 
     #[test]
     fn the_most_specific_phrase_of_a_line_counts() {
