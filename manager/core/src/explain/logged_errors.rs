@@ -31,8 +31,8 @@ const FOR_ADDRESS_IN_USE: &str =
     "stop the other program that shares its network and has that port, or choose another port";
 const FOR_PRIVILEGED_PORT: &str =
     "choose a port above 1023, or set the service's sysctl net.ipv4.ip_unprivileged_port_start to 0";
-const FOR_QUERY_TIMEOUT: &str = "raise the timeout that the database's log names, such as statement_timeout or \
-    idle_in_transaction_session_timeout, or make the query or its transaction faster";
+const FOR_QUERY_TIMEOUT: &str = "raise the timeout that the database's log names, such as statement_timeout, \
+    idle_in_transaction_session_timeout or max_statement_time, or make the query or its transaction faster";
 const FOR_SEQUENCE_EXHAUSTED: &str = "change that sequence and its column to bigint";
 const FOR_MISSING_CODE: &str = "add the missing module or library to the image, or check the mount that should have it";
 const FOR_API_KEY: &str = "get a valid key or token from that provider, and put it in the service's secret, with shoal \
@@ -60,11 +60,13 @@ const FOR_CERTIFICATE_NAME: &str = "check the host name that the program calls, 
     have the server's owner add that name to its certificate";
 const FOR_LOGIN: &str = "make the password of the user that the log names match the database's, in the service's \
     settings or in a foreign server's user mapping; PostgreSQL and MySQL keep their first password until ALTER USER \
-    changes it, whatever their variables say";
+    changes it, whatever their variables say; MySQL also gives this error for a user with another host or with REQUIRE \
+    SSL, and for a view whose definer is gone";
 const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the expiry for the user that the log names: \
     ALTER ROLE NAME VALID UNTIL 'infinity' in PostgreSQL, or ALTER USER with a new password in MySQL";
 const FOR_ACCESS_RULE: &str = "if the role may not log in, run ALTER ROLE NAME LOGIN; if the log names pg_hba.conf, \
-    admit the whole subnet of the service's network there";
+    admit the whole subnet of the service's network there; in MySQL, lift the lock or the limit with ALTER USER, as with \
+    ACCOUNT UNLOCK, or give the user the host %";
 const FOR_MISSING_DATABASE: &str = "correct the database's name in the settings, or give a renamed database its \
     name back; create it only if it is new, and restore a backup if it was dropped";
 const FOR_SCHEMA: &str = "run the migration that this version needs, or deploy the version that matches the database; \
@@ -73,9 +75,10 @@ const FOR_PRIVILEGE: &str = "grant the privilege or add the policy that the log 
 const FOR_DUPLICATE_KEY: &str =
     "if rows were imported with their IDs, move the table's sequence past them, as with setval";
 const FOR_LOCK: &str = "end the session, job or program that holds the lock";
-const FOR_READ_ONLY_DATABASE: &str = "if SELECT pg_is_in_recovery() is true, the server is a standby, so point the \
-    program at the primary, or run SELECT pg_promote() if there is no other server; otherwise turn off its read-only \
-    setting, which is default_transaction_read_only in PostgreSQL";
+const FOR_READ_ONLY_DATABASE: &str = "if the server is a standby, as SELECT pg_is_in_recovery() or SHOW REPLICA \
+    STATUS shows, point the program at the primary, or promote it if there is no other server, as with SELECT \
+    pg_promote(); otherwise turn off default_transaction_read_only in PostgreSQL, or run SET GLOBAL read_only = 0 in \
+    MySQL";
 const FOR_BUSY_SCRIPT: &str = "end the script with SCRIPT KILL in redis-cli, and correct it; if it has already \
     written, only a restart of Redis ends it, which loses the data that Redis has not saved";
 const FOR_WRONG_KEY_TYPE: &str =
@@ -121,8 +124,8 @@ const FOR_UNFOLLOWED_REDIRECT: &str = "see with curl -i where the URL that it ca
 const FOR_MAIL_REFUSED: &str = "do what the mail server's reply in the log demands: that may be STARTTLS or a login \
     in the program's mail settings, or a change of the sender's address, its domain or the account at that provider";
 const FOR_QUERY_MISMATCH: &str = "undo or complete the last change of the schema, so that the type, function, \
-    extension, view or constraint that the log names is as the program expects, or deploy the version that matches the \
-    database";
+    extension, view, collation or constraint that the log names is as the program expects, or deploy the version that \
+    matches the database; MySQL's setting sql_mode can also refuse a query";
 const FOR_EXISTING_TABLE: &str = "if the program uses it, mark its migration as applied, or make that use IF NOT \
     EXISTS; only if an interrupted run has left it behind, set it aside with ALTER TABLE NAME RENAME TO OTHER";
 const FOR_DATABASE_TLS: &str = "if the database has had TLS before, and still has its certificate and key, turn its \
@@ -134,9 +137,9 @@ const FOR_MISSING_PARTITION: &str = "create the partition for the row that the d
     ... PARTITION OF; then repair the job that should create partitions in advance";
 const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads or recovers its data; if it keeps \
     crashing, remove that cause; if it shuts down or waits as a standby, end that state or restart it";
-const FOR_DATABASE_LIMIT: &str = "make the query or the value smaller, or raise the setting that the database's log \
+const FOR_DATABASE_LIMIT: &str = "make the query or the value smaller, or raise the setting that the log \
     names, in the service's command if that has it, and otherwise with ALTER SYSTEM and a reload or a restart of \
-    PostgreSQL; if the stack is too deep, correct the function or trigger that calls itself";
+    PostgreSQL, or with SET GLOBAL in MySQL; if the stack is too deep, correct the function or trigger that calls itself";
 const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of \
     its data directory; then run BGSAVE in redis-cli; a restart of Redis loses its data, unless that or an export has \
     succeeded";
@@ -436,7 +439,7 @@ fn for_missing_variable(spec: &ServiceSpec) -> String {
 fn for_connection_limit(restart: &str) -> String {
     format!(
         "restart the client that holds the connections, as with {restart} if it is this one; in PostgreSQL, the column \
-         client_addr of pg_stat_activity shows it, and in Redis, CLIENT LIST does; \
+         client_addr of pg_stat_activity shows it, in MySQL SHOW PROCESSLIST does, and in Redis CLIENT LIST; \
          if those sessions wait, as its column wait_event shows, remove that cause; otherwise give the clients smaller \
          pools, or raise the database's limit"
     )

@@ -97,7 +97,7 @@ pub(super) fn logged_cause(
         format!(
             "close those connections with {}; then make it reuse its connections or give it a smaller pool, or raise the \
              database's limit; if the errors return, another client may leak, which the column client_addr of \
-             PostgreSQL's pg_stat_activity shows, or CLIENT LIST in Redis",
+             PostgreSQL's pg_stat_activity shows, or SHOW PROCESSLIST in MySQL, or CLIENT LIST in Redis",
             restart_command(holder)
         )
     } else if error.is_about_client() {
