@@ -17,6 +17,8 @@ use crate::store::Tables;
 
 const POSTGRES_PORT: u16 = 5432;
 
+const MYSQL_PORT: u16 = 3306;
+
 const REDIS_PORT: u16 = 6379;
 
 /// The default port of php-fpm, which serves only as many requests at once as it has workers.
@@ -243,6 +245,16 @@ fn for_slow_server(server: &Service, port: u16) -> String {
              paused its clients, `shoal service exec {name} redis-cli client unpause` resumes them. A blocking command \
              such as BLPOP delays all others on its connection, so the program must give it its own. {network} If it \
              hangs, restart it with {restart}."
+        );
+    }
+    if port == MYSQL_PORT {
+        let login =
+            "MYSQL_PWD=${MARIADB_ROOT_PASSWORD:-$MYSQL_ROOT_PASSWORD} $(command -v mariadb || echo mysql) -uroot";
+        return format!(
+            "List its queries with `shoal service exec {name} sh -c '{login} -e \"show full processlist\"'`. Give a \
+             slow query an index. If queries wait for a lock, its holder is often an older session that sleeps or makes \
+             a dump; end it by running that command with kill ID. {network} If the database hangs, restart it with \
+             {restart}."
         );
     }
     if port != POSTGRES_PORT {

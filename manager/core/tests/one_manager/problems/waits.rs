@@ -386,6 +386,19 @@ fn long_polls_that_use_up_a_web_server_s_connections_are_no_hang() {
 }
 
 #[test]
+fn the_sessions_of_mysql_are_listed_before_its_restart() {
+    let mut swarm = chain_of_services();
+    let wait = PeerWait::Answer(address(&swarm, "shop_db", 3306));
+    let services = [
+        ("shop_web", TaskLoad::Idle, Some(wait)),
+        ("shop_db", TaskLoad::Idle, None),
+    ];
+    let fix = fail_with(&mut swarm, ProbeFault::Timeout, &services).fix;
+    let (before_restart, _) = fix.split_once("update --force shop_db").unwrap();
+    assert!(before_restart.contains("show full processlist"), "{fix}");
+}
+
+#[test]
 fn a_paused_redis_is_resumed_before_a_restart_can_lose_its_data() {
     let mut swarm = chain_of_services();
     let wait = PeerWait::Answer(address(&swarm, "shop_api", 6379));
