@@ -17,8 +17,8 @@ const PROXY_VARIABLES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"];
 // The remedies that are the same for every service
 const FOR_WEB_SERVER_LIMIT: &str = "raise worker_connections in nginx or MaxRequestWorkers in Apache, or add \
     replicas; long polls hold their connections, and so do the requests to a backend that is slow or hangs";
-const FOR_REQUEST_LIMIT: &str =
-    "raise proxy_buffer_size and proxy_buffers for a header that is too big, or client_max_body_size for a body";
+const FOR_REQUEST_LIMIT: &str = "for a header that is too big, raise proxy_buffer_size and proxy_buffers, or if the \
+    log's upstream begins with fastcgi, fastcgi_buffer_size and fastcgi_buffers; for a body, raise client_max_body_size";
 const FOR_WORKER_TIMEOUT: &str = "make the slow page faster, or repair the server for which it waits; if it needs that \
     long, raise the timeout, which is --timeout in gunicorn, harakiri in uWSGI and max_execution_time in PHP";
 const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, and deploy it";
