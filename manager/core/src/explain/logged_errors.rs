@@ -45,7 +45,7 @@ const FOR_API_FAILURE: &str = "repair the server that the log names, or look at 
 const FOR_REFUSED_VALUE: &str = "keep the constraint, and correct the value or the row that the log names; if a column \
     is null, restore its default, or enable the trigger that fills it; an enum gets a new value with ALTER TYPE NAME \
     ADD VALUE; if it refuses valid dates, restore the setting DateStyle, because others may be misread; if the schema \
-    has changed on purpose, deploy the version that matches it";
+    has changed, as in a column's type, undo that or deploy the version that matches it";
 const FOR_DEADLOCK: &str =
     "stop the job or session that changes the same rows; then make both lock them in the same order";
 const FOR_TRANSACTION_IDS: &str =
