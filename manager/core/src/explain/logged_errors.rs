@@ -139,7 +139,7 @@ const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads 
     crashing, remove that cause; if it shuts down or waits as a standby, end that state or restart it";
 const FOR_DATABASE_LIMIT: &str = "make the query or the value smaller, or raise the setting that the log \
     names, in the service's command if that has it, and otherwise with ALTER SYSTEM and a reload or a restart of \
-    PostgreSQL, or with SET GLOBAL in MySQL; if the stack is too deep, correct the function or trigger that calls itself";
+    PostgreSQL, or in MySQL with SET GLOBAL, which lasts only until its next restart; if the stack is too deep, correct the function or trigger that calls itself";
 const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of \
     its data directory; then run BGSAVE in redis-cli; a restart of Redis loses its data, unless that or an export has \
     succeeded";

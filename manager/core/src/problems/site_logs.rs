@@ -225,6 +225,11 @@ fn may_follow(of_site: LoggedError, of_server: LoggedError) -> bool {
     if of_site == of_server {
         return true;
     }
+    // The server hangs up on such a request, and so does not tell the client why.
+    let ends_connection = matches!(of_server, LoggedError::DatabaseLimit | LoggedError::RedisLimit);
+    if ends_connection && of_site == LoggedError::ClosedConnection {
+        return true;
+    }
     // The server may log this about another of its clients.
     if of_server.is_about_client() {
         return of_site.may_follow_failed_query();

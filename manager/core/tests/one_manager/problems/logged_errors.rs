@@ -440,6 +440,20 @@ fn a_running_job_on_the_same_volume_is_a_suspect_for_a_lock() {
 }
 
 #[test]
+fn a_server_s_limit_explains_the_connections_that_it_closes() {
+    let problem = fail_with(&[
+        ("shop_web", LoggedError::ClosedConnection),
+        ("shop_db", LoggedError::DatabaseLimit),
+    ]);
+    assert!(
+        problem
+            .cause
+            .contains("shop_db.1 reports that a query or a value exceeds"),
+        "{problem:?}"
+    );
+}
+
+#[test]
 fn a_server_without_a_way_out_is_told_so() {
     let isolate: fn(&mut Swarm) = |swarm| {
         let spec = Box::new(NetworkSpec {
