@@ -77,6 +77,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "database disk image is malformed",
             "file is not a database",
             "database page corruption",
+            "ib_logfile0 was not found",
             "doesn't exist in engine",
             "is marked as crashed",
             "index for table *is corrupt",
@@ -340,6 +341,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         &[
             "configuration file *contains errors",
             "fatal config file error",
+            "[error] *unknown variable '",
             "fatal:  could not load pg_hba.conf",
             "[emerg] * directive ",
             "[emerg] *unexpected end of file",
