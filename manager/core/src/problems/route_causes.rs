@@ -34,6 +34,7 @@ use super::route_symptoms::{
 use super::server_changes::{
     ambiguous_server, competing_client, failed_job, readdressed_server, recreated_server, restarted_server,
 };
+use super::shared_causes::first_command;
 use super::sign_in::{sign_in_release, sign_in_suspicion};
 use super::site_logs::{logged_by_backend, logged_cause, own_error};
 use super::site_mounts::{is_effect_of, mount_cause, outdated_file};
@@ -208,7 +209,17 @@ fn after_rollback() -> (String, String) {
 fn join(leads: Vec<(String, String)>) -> (String, String) {
     let (mut causes, fixes): (Vec<String>, Vec<String>) = leads.into_iter().unzip();
     causes.retain(|cause| !cause.is_empty());
-    (causes.join(" "), fixes.join(" "))
+    let mut kept: Vec<String> = Vec::new();
+    for fix in fixes {
+        kept.pop_if(|previous| is_bare_command(previous) && first_command(previous) == first_command(&fix));
+        kept.push(fix);
+    }
+    (causes.join(" "), kept.join(" "))
+}
+
+/// Returns whether a fix is one sentence that ends with its only command.
+fn is_bare_command(fix: &str) -> bool {
+    fix.ends_with("`.") && fix.matches('`').count() == 2 && !fix.contains(". ")
 }
 
 /// What the nodes see of the site's tasks and those of its servers.
