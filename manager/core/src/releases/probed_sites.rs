@@ -17,7 +17,7 @@ use crate::names::{node_name, task_name};
 use crate::predicates::{is_live, is_lost};
 use crate::probe_findings::{outcome, probe_path};
 use crate::reconcile::early_exits::started_at;
-use crate::reconcile::readiness::Readiness;
+use crate::reconcile::readiness::{Readiness, last_failed_task, task_failure};
 use crate::routes::named_service;
 use crate::store::Tables;
 
@@ -180,6 +180,9 @@ pub(super) fn judge(tables: &Tables, reports: ProbeReports<'_>, revision: &Stack
         if awaits_server(tables, revision, now) {
             return waiting_for(url);
         }
+        if let Some(task) = exiting_server(tables, revision) {
+            return Readiness::Failed(task_failure(task));
+        }
         if let Some((node, service)) = lost_server(tables, revision) {
             let node = node_name(tables, node);
             failure.reason += &format!("; {node}, the node of {}{LOST_NODE}", service.spec.name);
@@ -191,6 +194,18 @@ pub(super) fn judge(tables: &Tables, reports: ProbeReports<'_>, revision: &Stack
         Some(url) if now.since(waits_from) < RELEASE_VERDICT_WAIT => waiting_for(url),
         Some(_) | None => Readiness::Ready,
     }
+}
+
+/// Returns the last failed task of a server that has exited repeatedly, if the release has changed nothing else. Among
+/// several changed services, the one that exits may only be another client of the broken one.
+fn exiting_server<'a>(tables: &'a Tables, revision: &StackRevision) -> Option<&'a Task> {
+    let entries = tables.entries_of(revision.id);
+    let [entry] = &entries[..] else { return None };
+    let server = tables.service_named(&entry.name)?;
+    if tables.route_spec(server.id).is_some() || server.spec.mode.is_job() {
+        return None;
+    }
+    last_failed_task(tables, server, revision.meta.created_at).filter(|task| task.failures > 0)
 }
 
 /// Returns a service of the stack that runs nowhere, because this node of it is lost.

@@ -558,3 +558,21 @@ fn a_release_that_fails_while_its_database_s_node_is_down_names_that_node() {
         "{reason}"
     );
 }
+
+#[test]
+fn a_database_that_keeps_exiting_fails_its_release_in_place_of_the_probe() {
+    let mut swarm = running(site("web"));
+    let policy = ReleasePolicy {
+        is_atomic: true,
+        monitor: Duration::from_secs(600),
+        ..ReleasePolicy::default()
+    };
+    swarm.release_with(in_stack("shop", "db", service("db", 1)), policy);
+    swarm.wait(10);
+    swarm.crashing_image = Some("db");
+    swarm.wait(60);
+    report_verdict(&mut swarm, Some(finding()));
+    swarm.wait(200);
+    let revision = swarm.host.plane.tables().stack_revisions("shop").pop().unwrap();
+    assert_eq!(revision.failure.as_ref().unwrap().service, "shop_db", "{revision:?}");
+}
