@@ -11,17 +11,31 @@ use shoal_console::escape;
 use shoal_console::streams::note;
 use tokio::time::timeout;
 
+use super::members::stack_services;
 use crate::limits::{FAILED_REQUESTS_MIN, FAILED_REQUESTS_READ, FAILED_REQUESTS_TIMEOUT};
 
 /// `since` is when all of the release's tasks were ready. Nothing is printed if the access log cannot be read.
 pub(super) async fn warn(client: &Client, revision: &Revision, since: Timestamp) {
-    let changed = revision.services.iter().map(|service| service.name.clone());
+    let changed: BTreeSet<String> = revision.services.iter().map(|service| service.name.clone()).collect();
+    warn_of(client, changed.clone(), since).await;
+    // A change of a backend breaks the requests to the web server in front of it. These are read separately, because
+    // an unchanged service's many errors would displace the others.
+    if let Ok(Ok(services)) = timeout(FAILED_REQUESTS_TIMEOUT, stack_services(client, &revision.stack)).await {
+        let names = services.into_iter().map(|service| service.spec.name);
+        warn_of(client, names.filter(|name| !changed.contains(name)).collect(), since).await;
+    }
+}
+
+async fn warn_of(client: &Client, services: BTreeSet<String>, since: Timestamp) {
+    if services.is_empty() {
+        return;
+    }
     let request = AccessLogRequest {
         tail: Some(FAILED_REQUESTS_READ),
         selection: AccessLogSelection {
             since: Some(since),
             status: BTreeSet::from(["5xx".to_owned()]),
-            services: Some(changed.collect()),
+            services: Some(services),
             ..AccessLogSelection::default()
         },
         ..AccessLogRequest::default()
@@ -49,7 +63,7 @@ fn warnings<'a>(failed: impl Iterator<Item = &'a AccessLogEntry>) -> Vec<String>
     counts.retain(|_, count| *count >= FAILED_REQUESTS_MIN);
     let describe = |(service, count)| {
         format!(
-            "WARNING: at least {count} requests to {service} have failed since its release was ready: see `shoal route \
+            "WARNING: at least {count} requests to {service} have failed since the release was ready: see `shoal route \
              logs --status 5xx {service}`"
         )
     };
