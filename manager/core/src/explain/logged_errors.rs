@@ -89,12 +89,13 @@ const FOR_DAMAGED_DATA: &str = "check the database's disk; to save what is newer
     the data from that copy; otherwise restore a backup";
 const FOR_KEY_MISMATCH: &str = "give it the private key for which the certificate was issued, and deploy it; in a file \
     with a chain, the server's own certificate must come first";
-const FOR_PARSE_ERROR: &str = "find where the data comes from: a server that it calls may return an error page, \
-    invalid text or another format, which its provider must correct, or a file or a cached value may be damaged";
-const FOR_ENCODING: &str = "if the error comes from the database, set client_encoding back to UTF8, as with ALTER \
-    DATABASE or ALTER ROLE; otherwise find the file, the value or the server's answer that it reads, and convert it or \
-    have its sender do so, or make the program use UTF-8, as with LANG=C.UTF-8; the byte 0x8b at position 1 means gzip, \
-    which the program must decompress";
+const FOR_PARSE_ERROR: &str = "find where the data comes from; if a file or a cached value is damaged, correct or \
+    restore it, or delete it if the program creates it again; if a server that it calls returns an error page, invalid \
+    text or another format, have its provider correct that";
+const FOR_ENCODING: &str = "find the file, the value or the server's answer that it reads, and convert it or have its \
+    sender do so, or make the program use UTF-8, as with LANG=C.UTF-8; the byte 0x8b at position 1 means gzip, which \
+    the program must decompress; if the error comes from PostgreSQL, set client_encoding back to UTF8, as with ALTER \
+    DATABASE or ALTER ROLE";
 pub(crate) const FOR_EXCEPTION: &str = "find the failing line and its value in the log; if the code has not changed, \
     correct the variable, row, key or file that has that value, or adapt the code if its input or an API's answer has a \
     new format";
