@@ -10,7 +10,7 @@ use shoal_proto::model::{
 };
 
 use super::check::{AVAILABILITY, Check, Subject, Suspect, family, sentence, stack_subject};
-use super::reverts::{describe_leftovers, has_left_migration};
+use super::reverts::{describe_leftovers, failed_unchanged_service, has_left_migration};
 use super::rollbacks::{Suspicion, by_author, revision_name, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
 use super::spec_changes::{changes, risky_changes, serves_differently};
@@ -287,6 +287,7 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
     }
     let rollback = missing_revert(check, revision, &failure.service);
     let may_have_broken_site = has_left_migration(check.tables, revision) && has_unannounced_outage(check, stack);
+    let may_keep_failing = failed_unchanged_service(check.tables, revision).is_some();
     let title = format!("Revision {number} of stack {stack} {outcome}");
     let finding = check.add(Rule::ReleaseFailed, &title, &cause, &fix);
     finding.problem.since = at;
@@ -298,6 +299,10 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
         // The failed spec stays in place, so wait a minute: the same trouble may turn into a crash loop, which says
         // more.
         finding.delay = Duration::from_mins(1);
+    }
+    if may_keep_failing {
+        // If its tasks still exit after the revert, their crash loop names this release and replaces this message.
+        finding.expected_until = *since + SLOW_START;
     }
     if may_have_broken_site {
         // If the earlier version fails too, the site's own problem names this release and replaces this message.

@@ -9,13 +9,17 @@ use super::rollbacks::{Suspicion, revision_name};
 use crate::explain::remedies::up_command;
 use crate::limits::{INCIDENT_WINDOW, ROUTE_RELEASE_SUSPECTED};
 use crate::names::{name_list, utc};
+use crate::releases::probed_sites::probe_failure;
 use crate::releases::{data_of_both_images, has_run_job};
 use crate::rotation::rotated_secrets;
 use crate::store::Tables;
 
 const MIGRATION_STAYS: &str = "The revert has not undone what its pre_start step or job did to the data.";
 
-/// Names the stack's last deploy if its revert has left a migration or a new secret in place, shortly before the
+const DATA_STAYS: &str = "That release did not change this service, but was reverted because it failed. Data that the \
+    release wrote may remain in a queue or a database.";
+
+/// Names the stack's last deploy if its revert has left a migration, other data or a new secret in place, shortly before the
 /// service began to fail.
 pub(super) fn incomplete_revert(tables: &Tables, service: &Service, since: Timestamp) -> Option<Suspicion> {
     let revisions = tables.stack_revisions(service.spec.stack()?);
@@ -40,6 +44,13 @@ pub(super) fn incomplete_revert(tables: &Tables, service: &Service, since: Times
         ));
         fixes.push(format!(
             "Correct the new version and release it with `{up}` in the project's directory, or undo its migration."
+        ));
+    }
+    if causes.is_empty() && failed_unchanged_service(tables, revision) == Some(service.spec.name.as_str()) {
+        causes.push(DATA_STAYS.to_owned());
+        fixes.push(format!(
+            "If the log shows such data, convert all of it or set it aside, or make this service accept it and release \
+             that with `{up}` in the project's directory."
         ));
     }
     // The user has declared that the earlier value no longer works, so no rollback is advised.
@@ -122,6 +133,14 @@ fn is_reverted_deploy(revision: &StackRevision) -> bool {
 /// Returns whether the revision was reverted after one of its `pre_start` steps or jobs had run.
 pub(super) fn has_left_migration(tables: &Tables, revision: &StackRevision) -> bool {
     is_reverted_deploy(revision) && tables.entries_of(revision.id).iter().any(|entry| has_run_job(entry))
+}
+
+/// Returns the name of the service whose tasks have failed a reverted revision that did not change it.
+pub(super) fn failed_unchanged_service<'a>(tables: &Tables, revision: &'a StackRevision) -> Option<&'a str> {
+    let failure = revision.failure.as_ref()?;
+    let is_unchanged = tables.entry_named(revision.id, &failure.service).is_none();
+    let has_failed_tasks = probe_failure(failure).is_none();
+    (is_reverted_deploy(revision) && is_unchanged && has_failed_tasks).then_some(&failure.service)
 }
 
 /// Names the secrets that the revision has rotated, if its revert has kept them.

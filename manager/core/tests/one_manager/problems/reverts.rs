@@ -829,3 +829,28 @@ fn a_site_s_message_stands_for_the_database_whose_release_it_blames() {
         assert_eq!(records.len(), 1, "{image}: {records:#?}");
     }
 }
+
+#[test]
+fn a_worker_that_keeps_exiting_after_the_revert_gives_one_message_that_names_the_release() {
+    let mut swarm = Swarm::new();
+    let mut mailer = in_stack("shop", "mailer", service("mailer", 1));
+    mailer.task.restart.delay = Some(Duration::from_secs(5));
+    for spec in [mailer, site("web:1")] {
+        swarm.release(spec, true);
+        swarm.wait(1000);
+    }
+    let policy = ReleasePolicy {
+        is_atomic: true,
+        monitor: Duration::from_secs(30),
+        ..ReleasePolicy::default()
+    };
+    swarm.release_with(site("web:2"), policy);
+    swarm.crashing_image = Some("mailer");
+    swarm.wait(400);
+    assert_eq!(swarm.recorded(), [(Rule::CrashLoop, true)]);
+    let cause = &swarm.announced()[0].problem.cause;
+    assert!(
+        cause.contains("revision 3") && cause.contains("may remain in a queue"),
+        "{cause}"
+    );
+}
