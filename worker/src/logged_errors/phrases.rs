@@ -627,6 +627,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "connection already closed",
             "the connection is closed",
             "server has gone away",
+            "http.client.cannotsendrequest",
             "connection error and is not queryable",
             "error: connection is closed.",
             "error: the client is closed",
