@@ -386,6 +386,8 @@ pub(super) struct RejectionSummary {
     fits_but_down: Option<String>,
     /// Nodes that could run the task if they were upgraded.
     outdated: Vec<String>,
+    /// The node on which the service ran last. If it no longer meets a constraint, it has probably lost a label.
+    last_node: Option<NodeId>,
 }
 
 /// The cost of making one node fit. Costs compare by their fields, in this order.
@@ -394,11 +396,20 @@ struct FixCost {
     fixes: usize,
     hardest_effort: Effort,
     amount: i64,
+    /// False for the node that has stopped meeting a constraint, which is therefore preferred.
+    is_new_choice: bool,
     /// Breaks ties, so that the result is stable.
     node: NodeId,
 }
 
 impl RejectionSummary {
+    pub(super) fn preferring(last_node: Option<NodeId>) -> Self {
+        Self {
+            last_node,
+            ..Self::default()
+        }
+    }
+
     /// Counts a node under the first filter that rejects it. A node that is assumed to be lost is not counted.
     pub(super) fn add<'a>(&mut self, node: &Node, reasons: impl Iterator<Item = FilterReason<'a>> + Clone) {
         let Some(first) = reasons.clone().next() else { return };
@@ -407,10 +418,12 @@ impl RejectionSummary {
             let nodes_by_detail = self.counts.entry(first.filter()).or_default();
             *nodes_by_detail.entry(first.detail()).or_default() += 1;
         }
+        let has_lost_label = self.last_node == Some(node.id) && matches!(first, FilterReason::Constraint { .. });
         let mut cost = FixCost {
             fixes: 0,
             hardest_effort: Effort::Command,
             amount: 0,
+            is_new_choice: !has_lost_label,
             node: node.id,
         };
         for reason in reasons.clone() {

@@ -364,3 +364,22 @@ fn a_probe_names_the_node_of_a_failing_replica() {
     let fix = &swarm.announced()[0].problem.fix;
     assert!(fix.contains(&format!("'node.id!={}' web`", worker())), "{fix}");
 }
+
+#[test]
+fn a_removed_label_is_advised_for_the_node_that_had_it() {
+    let mut swarm = Swarm::new();
+    edit_worker(&mut swarm, |spec| {
+        spec.labels.insert("batch".to_owned(), "true".to_owned());
+    });
+    let mut spec = service("web", 1);
+    spec.task
+        .placement
+        .constraints
+        .push("node.labels.batch==true".to_owned());
+    swarm.create(spec);
+    swarm.wait(30);
+    edit_worker(&mut swarm, |spec| spec.labels.clear());
+    swarm.wait(330);
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("--label-add batch=true two"), "{fix}");
+}
