@@ -343,9 +343,9 @@ pub(crate) fn for_damaged_files(
         ));
     }
     Some(format!(
-        "if the logs say that the data of {service} is damaged or missing, and not just a setting, a library or an \
-         index, choose a time before that from `shoal backup ls {subject}`, and run shoal backup restore {subject} --at \
-         TIME, which sets the present files aside, with all that was written after that backup"
+        "if the logs say that the data of {service} is damaged or missing, and not just a setting, a library, an \
+         index or a binary log, choose a time before that from `shoal backup ls {subject}`, and run shoal backup restore \
+         {subject} --at TIME, which sets the present files aside, with all that was written after that backup"
     ))
 }
 
