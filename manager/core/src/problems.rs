@@ -34,6 +34,7 @@ mod rate_limits;
 mod records;
 mod recurrences;
 mod refused_visitors;
+mod release_outages;
 mod releases;
 mod reverts;
 mod rollbacks;

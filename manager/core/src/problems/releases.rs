@@ -1,19 +1,19 @@
 //! Reports failed releases as problems. A *release* is the deploy of a stack's revision, or the update of one service.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::model::{
-    PRE_START, ProbeFault, ProblemRecord, ReleaseFailure, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service,
-    StackRevision, Task, Timestamp, UpdateReason,
+    PRE_START, ProblemRecord, ReleaseFailure, RevisionEntry, RevisionOrigin, RevisionState, Rule, Service,
+    StackRevision, Timestamp, UpdateReason,
 };
 
-use super::check::{AVAILABILITY, Check, Subject, Suspect, family, sentence, stack_subject};
+use super::check::{Check, sentence, stack_subject};
+use super::release_outages::{has_unannounced_outage, is_blamed_by_route};
 use super::reverts::{describe_leftovers, failed_unchanged_service, has_left_migration};
-use super::rollbacks::{Suspicion, by_author, revision_name, suspected_release};
+use super::rollbacks::{Suspicion, by_author, suspected_release};
 use super::slots::{describe_failure, describe_quoted_exit};
-use super::spec_changes::{changes, risky_changes, serves_differently};
+use super::spec_changes::{changes, changes_tasks_of, risky_changes, serves_differently};
 use crate::explain::logged_errors;
 use crate::explain::remedies::up_command;
 use crate::limits::{CHANGES_NAMED_MAX, RELEASE_FAILURE_SHOWN, RELEASE_MESSAGE_WAIT, ROUTE_DOWN_DELAY, SLOW_START};
@@ -73,76 +73,6 @@ fn is_reported_by_tasks(check: &mut Check<'_>, service: &Service, revision: &Sta
         return false;
     };
     newest(finding.problem.rule).is_none_or(|record| record.end.is_some())
-}
-
-/// Returns whether the message about a site's outage has named the revision as its cause.
-fn is_blamed_by_route(tables: &Tables, revision: &StackRevision) -> bool {
-    tables.problem_records().any(|record| is_blamed_by(record, revision))
-}
-
-fn is_blamed_by(record: &ProblemRecord, revision: &StackRevision) -> bool {
-    let problem = &record.problem;
-    let is_new = record.meta.created_at > revision.meta.created_at;
-    let is_announced = problem.rule == Rule::RouteErrors && is_new && problem.caused_by.is_none();
-    is_announced && problem.cause.contains(&format!("{} ", revision_name(revision)))
-}
-
-/// Lets the message about a site's outage stand for the failure of a server, if it has blamed that server's release. The
-/// site is announced first, because a release gives its servers more time to start.
-pub(super) fn relate_to_blaming_site(check: &mut Check<'_>, server: &Service) {
-    let tables = check.tables;
-    let Some(finding) = check.availability() else { return };
-    let Some(revision) = last_revision(tables, server) else {
-        return;
-    };
-    let name = &server.spec.name;
-    let is_server = tables.route_spec(server.id).is_none() && !server.spec.mode.is_job();
-    if !is_server || !changes_tasks_of(tables, &revision, name) {
-        return;
-    }
-    // The failure of a server that has worked since its release is another incident.
-    let mut tasks = tables.service_tasks(server.id);
-    if tasks.any(|task| task.meta.created_at >= revision.meta.created_at && ran_steadily(task)) {
-        return;
-    }
-    let mut open: Vec<_> = tables.problem_records().collect();
-    open.retain(|record| record.end.is_none());
-    let mut own = open.clone();
-    own.retain(|record| family(record.problem.rule) == AVAILABILITY && record.problem.subject.service == *name);
-    if own.iter().any(|record| record.problem.caused_by.is_none()) {
-        return;
-    }
-    for record in open {
-        // The site's record gets new texts while it is open.
-        let key = Some(record.problem.key());
-        let is_linked = own
-            .iter()
-            .any(|own| own.problem.caused_by == key && own.meta.created_at > revision.meta.created_at);
-        let blames_server = is_blamed_by(record, &revision) && record.problem.cause.contains(name);
-        if record.problem.rule == Rule::RouteErrors && (is_linked || blames_server) {
-            let route = Subject::Route(record.problem.subject.id.clone());
-            finding.suspects.push(Suspect::possible(route, Rule::RouteErrors));
-        }
-    }
-}
-
-/// Returns whether the task has ended after it had run for longer than a start takes.
-fn ran_steadily(task: &Task) -> bool {
-    let status = &task.status;
-    status
-        .running_since()
-        .is_some_and(|since| status.timestamp.since(since) >= SLOW_START)
-}
-
-/// Returns whether the revision has changed the tasks of the service with this name.
-fn changes_tasks_of(tables: &Tables, revision: &StackRevision, name: &str) -> bool {
-    let Some(entry) = tables.entry_named(revision.id, name) else {
-        return false;
-    };
-    match (&entry.before, &entry.after) {
-        (Some(before), Some(after)) => before.task != after.task,
-        (None, _) | (_, None) => false,
-    }
 }
 
 /// Returns whether the revision's problem has ended, as it does after a deploy that changes nothing.
@@ -319,28 +249,6 @@ fn add_failed_revision(check: &mut Check<'_>, revision: &StackRevision, failure:
         // Wait for the site's own `route_errors` problem, which may name this release and replace this message.
         finding.expected_until = *since + ROUTE_DOWN_DELAY;
     }
-}
-
-/// Returns whether a node reports that a site of the stack is down, and its route has no record yet.
-fn has_unannounced_outage(check: &Check<'_>, stack: &str) -> bool {
-    let tables = check.tables;
-    let mut failing = BTreeSet::new();
-    for report in check.observed.reports.values() {
-        let down = report.failing_routes.iter().filter(|route| route.is_down);
-        failing.extend(down.map(|route| &route.url));
-        let probes = report
-            .route_probes
-            .iter()
-            .filter(|probe| probe.fault != ProbeFault::Slow);
-        failing.extend(probes.map(|probe| &probe.url));
-    }
-    let specs = tables
-        .stack_services(stack)
-        .filter_map(|service| tables.route_spec(service.id));
-    specs.flat_map(|spec| spec.to_tasks()).any(|route| {
-        let record = tables.newest_problem_record(&format!("{}:{route}", Rule::RouteErrors));
-        failing.contains(&route.to_string()) && record.is_none_or(|record| record.end.is_some())
-    })
 }
 
 fn hidden_by_volume(tables: &Tables, revision: &StackRevision, failure: &ReleaseFailure) -> Option<String> {

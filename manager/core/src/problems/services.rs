@@ -25,8 +25,8 @@ use super::route_causes::absent_external;
 use super::slots::{Blocked, Slots, describe_failure, lacks_command, may_quote_environment};
 use super::workloads::{OomKill, REPORTED, Target, is_recent};
 use super::{
-    disks, excuses, full_networks, jobs, lost_hosts, nodes, releases, reverts, rollbacks, schedules, shared_causes,
-    task_fixes, updates,
+    disks, excuses, full_networks, jobs, lost_hosts, nodes, release_outages, releases, reverts, rollbacks, schedules,
+    shared_causes, task_fixes, updates,
 };
 use crate::explain::{self, remedies};
 use crate::limits::{
@@ -129,7 +129,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
         relate_to_other_change(check, service);
     }
     relate_to_release(check, service, suspicion, has_own_fix);
-    releases::relate_to_blaming_site(check, service);
+    release_outages::relate_to_blaming_site(check, service);
     if is_failing
         && !has_kills
         && let Some(task) = availability.slots.last_failed()

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_proto::model::{ContainerSpec, Mount, SecretOrConfigRef, ServiceSpec};
+use shoal_proto::model::{ContainerSpec, Mount, SecretOrConfigRef, ServiceSpec, StackRevision};
 use shoal_syntax::human::byte_size;
 use shoal_syntax::label::{DEVICES, ROUTE, ROUTE_ALLOW, ROUTE_BASIC_AUTH, ROUTE_PROBE, SCHEDULE, SHM_SIZE};
 
@@ -58,6 +58,17 @@ fn changed_route_labels<'a>(before: &'a ServiceSpec, after: &'a ServiceSpec) -> 
         }
     }
     keys.into_iter().collect()
+}
+
+/// Returns whether the revision has changed the tasks of the service with this name.
+pub(super) fn changes_tasks_of(tables: &Tables, revision: &StackRevision, name: &str) -> bool {
+    let Some(entry) = tables.entry_named(revision.id, name) else {
+        return false;
+    };
+    match (&entry.before, &entry.after) {
+        (Some(before), Some(after)) => before.task != after.task,
+        (None, _) | (_, None) => false,
+    }
 }
 
 /// A restart and a raised limit do not count, because they are repairs.
