@@ -37,10 +37,15 @@ pub(super) fn relate_to_blaming_site(check: &mut Check<'_>, server: &Service) {
     };
     let name = &server.spec.name;
     let is_server = tables.route_spec(server.id).is_none() && !server.spec.mode.is_job();
-    if !is_server || !changes_tasks_of(tables, &revision, name) {
+    // The failure of the tasks that a revert has started is another incident.
+    let released = tables
+        .entry_named(revision.id, name)
+        .and_then(|entry| entry.after.as_deref());
+    let runs_release = released.is_some_and(|spec| spec.task == server.spec.task);
+    if !is_server || !runs_release || !changes_tasks_of(tables, &revision, name) {
         return;
     }
-    // The failure of a server that has worked since its release is another incident.
+    // So is that of a server which has worked since its release.
     let mut tasks = tables.service_tasks(server.id);
     if tasks.any(|task| task.meta.created_at >= revision.meta.created_at && ran_steadily(task)) {
         return;

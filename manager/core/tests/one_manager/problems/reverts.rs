@@ -854,3 +854,30 @@ fn a_worker_that_keeps_exiting_after_the_revert_gives_one_message_that_names_the
         "{cause}"
     );
 }
+
+#[test]
+fn a_database_that_fails_after_its_revert_gets_its_own_message() {
+    let mut swarm = Swarm::new();
+    swarm.set_label("shoal.alert-delay", "30s").unwrap();
+    for spec in [database("db", "db:1", 1), site("web:1")] {
+        swarm.release(spec, true);
+        swarm.wait(1000);
+    }
+    let policy = ReleasePolicy {
+        is_atomic: true,
+        timeout: Some(Duration::from_secs(50)),
+        ..ReleasePolicy::default()
+    };
+    swarm.release_with(database("db", "warms-up", 1), policy);
+    swarm.wait(5);
+    swarm.fail_routes(&[SITE]);
+    swarm.wait(70);
+    assert_eq!(task(&swarm, "shop_db").spec.container.image, "db:1");
+    swarm.crashing_image = Some("db:1");
+    swarm.wait(200);
+    let records = swarm.announced();
+    assert!(
+        records.iter().any(|record| record.problem.subject.name == "shop_db"),
+        "{records:#?}"
+    );
+}
