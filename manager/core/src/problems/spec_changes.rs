@@ -13,7 +13,7 @@ use crate::releases::replaced_volumes::replaced_volumes;
 use crate::store::Tables;
 
 /// Parts of the names of options whose value may be a secret, even if it looks like another option.
-const SECRET_OPTIONS: [&str; 5] = ["auth", "key", "pass", "secret", "token"];
+const SECRET_OPTIONS: [&str; 6] = ["auth", "key", "pass", "pw", "secret", "token"];
 
 /// Describes each kind of change that could make requests fail.
 pub(super) fn risky_changes(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
@@ -196,9 +196,13 @@ fn command_line(container: &ContainerSpec) -> Vec<&str> {
 }
 
 /// Names the first few options that differ.
-fn changed_command(old: &[&str], new: &[&str]) -> String {
-    let old = options(old);
-    let new = options(new);
+fn changed_command(old_words: &[&str], new_words: &[&str]) -> String {
+    let mut old = options(old_words);
+    let mut new = options(new_words);
+    for word in possible_secrets(old_words).chain(possible_secrets(new_words)) {
+        old.remove(word);
+        new.remove(word);
+    }
     let mut parts = Vec::new();
     for (name, values) in &old {
         match new.get(name) {
@@ -222,14 +226,22 @@ fn options<'a>(words: &[&'a str]) -> BTreeMap<&'a str, Vec<&'a str>> {
         let next = words.get(index + 1).filter(|next| !next.starts_with('-'));
         let (name, value) = word.split_once('=').unwrap_or((word, next.unwrap_or(&"")));
         let is_long_option = name.starts_with("--") && name != "--";
-        let previous = words[..index].last().copied().unwrap_or_default();
-        let is_setting = word.contains('=') && previous == "-c";
-        let may_be_secret = !previous.contains('=') && SECRET_OPTIONS.iter().any(|part| previous.contains(part));
-        if (is_long_option || is_setting) && !may_be_secret && name.bytes().all(is_usual) {
+        let is_setting = word.contains('=') && words[..index].last() == Some(&"-c");
+        if (is_long_option || is_setting) && name.bytes().all(is_usual) {
             options.entry(name).or_default().push(value);
         }
     }
     options
+}
+
+/// Returns the words that follow an option which may take a secret, up to any `=`.
+fn possible_secrets<'a>(words: &[&'a str]) -> impl Iterator<Item = &'a str> {
+    let may_take_secret = |option: &str| match option.strip_prefix("--") {
+        Some(name) => !name.contains('=') && SECRET_OPTIONS.iter().any(|part| name.to_lowercase().contains(part)),
+        None => option.starts_with('-') && option != "-c",
+    };
+    let pairs = words.windows(2).filter(move |pair| may_take_secret(pair[0]));
+    pairs.filter_map(|pair| pair[1].split('=').next())
 }
 
 /// Names the first few variables that differ.
@@ -368,6 +380,12 @@ mod tests {
                 "postgres -c fsync=on -c work_mem=1",
                 "command [added work_mem]",
             ),
+            (
+                "valkey --port 1",
+                "valkey --requirepass secret --port 1",
+                "command [added --requirepass]",
+            ),
+            ("app", "app -p --hunter --PWD --hunter-two", "command"),
             ("mysql", "mysql -phunter hunter=2 --Hunter2", "command"),
         ] {
             let words = |command: &'static str| Vec::from_iter(command.split(' '));
