@@ -30,8 +30,9 @@ const SYSTEM_DIRECTORIES: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"]
 const ADDED_LAUNCHERS: [&str; 5] = ["gosu", "su-exec", "tini", "tini-static", "dumb-init"];
 
 /// The shells and system programs that a command may name without a directory.
-const SYSTEM_LAUNCHERS: &str = "ash bash busybox catatonit chpst chroot chrt dash env exec flock ionice nice nohup \
-    numactl prlimit runuser s6-setuidgid setarch setpriv setsid sh stdbuf su sudo taskset time timeout unshare zsh";
+const SYSTEM_LAUNCHERS: &str = "ash bash busybox catatonit choom chpst chroot chrt dash eatmydata env envdir exec \
+    flock ionice ksh nice nohup nsenter numactl prlimit runcon runuser s6-setuidgid setarch setpriv setsid setuidgid sh \
+    stdbuf strace su sudo taskset time timeout uclampset unshare zsh";
 
 /// Returns the host's path of the data directory, if the command certainly turns the append-only file on there.
 pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<PathBuf> {
@@ -100,7 +101,8 @@ fn has_unknown_first_program(launchers: &[&str]) -> bool {
         return false;
     };
     let is_known = ADDED_LAUNCHERS.contains(first) || SYSTEM_LAUNCHERS.split(' ').any(|name| name == *first);
-    !is_known && !first.contains('/')
+    let is_bare_name = !first.contains('/') && !first.starts_with('-');
+    is_bare_name && !is_known
 }
 
 fn is_own_program(word: &str) -> bool {
@@ -196,6 +198,8 @@ mod tests {
                 "bash|-eo|pipefail|-c|exec redis-server --appendonly yes",
                 Some("/volume"),
             ),
+            ("choom|-n|0|--|redis-server|--appendonly|yes", Some("/volume")),
+            ("--syslog-ident|redis-server|--appendonly|yes", Some("/volume")),
             ("timeout|1h|redis-server|--appendonly|yes", Some("/volume")),
             ("tini|-p|SIGTERM|--|redis-server|--appendonly|yes", Some("/volume")),
             ("docker-entrypoint.sh|redis-server|--appendonly|yes", Some("/volume")),
