@@ -386,7 +386,7 @@ pub(super) struct RejectionSummary {
     fits_but_down: Option<String>,
     /// Nodes that could run the task if they were upgraded.
     outdated: Vec<String>,
-    /// The node on which the service ran last. If it no longer meets a constraint, it has probably lost a label.
+    /// The node on which the task's slot ran last. If it no longer meets a constraint, it has probably lost a label.
     last_node: Option<NodeId>,
 }
 

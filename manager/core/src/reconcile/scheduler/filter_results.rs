@@ -22,7 +22,9 @@ pub(crate) struct FilterResults {
 
 /// Evaluates every node, or only the node that the task or its data is bound to.
 pub(crate) fn evaluate_filters(tables: &Tables, task: &Task) -> FilterResults {
-    let placed = tables.service_tasks(task.service).filter(|other| other.node.is_some());
+    let placed = tables
+        .service_tasks(task.service)
+        .filter(|other| other.slot == task.slot && other.node.is_some());
     let last_placed = placed.max_by_key(|other| other.meta.created_at);
     let mut summary = RejectionSummary::preferring(last_placed.and_then(|other| other.node));
     let mut fits = false;
