@@ -315,7 +315,7 @@ fn way_back(tables: &Tables, service: &Service, task: &Task, node: &Node) -> Str
     }
     let keep = in_compose_file(spec, "deploy.placement.constraints", "include that constraint");
     format!(
-        "To run the service only there, use `shoal service update --constraint-add node.id=={} {}`{keep}.",
+        "If that is the cause, run the service only on {host} with `shoal service update --constraint-add node.id=={} {}`{keep}.",
         node.id, spec.name
     )
 }
