@@ -546,6 +546,7 @@ fn waiting_service(slot: &BackedUpSlot<'_>, record: &BackupRecord) -> Option<Sus
 fn name_repository(finding: &mut Finding, record: &BackupRecord) {
     if let Some((location, _)) = &record.repository
         && !finding.problem.cause.contains(location.as_str())
+        && !finding.problem.cause.contains("The repository is ")
     {
         finding.add_texts(&format!("The repository is {location}."), "");
     }
