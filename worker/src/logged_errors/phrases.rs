@@ -215,6 +215,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "more than max_join_size rows",
             "more than max_prepared_stmt_count",
             "out of sort memory",
+            "the table '*' is full",
         ],
     ),
     (

@@ -18,7 +18,8 @@ const PROXY_VARIABLES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"];
 const FOR_WEB_SERVER_LIMIT: &str = "raise worker_connections in nginx or MaxRequestWorkers in Apache, or add \
     replicas; long polls hold their connections, and so do the requests to a backend that is slow or hangs";
 const FOR_REQUEST_LIMIT: &str = "for a header that is too big, raise proxy_buffer_size and proxy_buffers, or if the \
-    log's upstream begins with fastcgi, fastcgi_buffer_size and fastcgi_buffers; for a body, raise client_max_body_size";
+    log's upstream begins with fastcgi, fastcgi_buffer_size and fastcgi_buffers; for a body, raise \
+    client_max_body_size";
 const FOR_WORKER_TIMEOUT: &str = "make the slow page faster, or repair the server for which it waits; if it needs that \
     long, raise the timeout, which is --timeout in gunicorn, harakiri in uWSGI and max_execution_time in PHP";
 const FOR_SHARED_MEMORY: &str = "set shm_size to 1g for the database's service, and deploy it";
@@ -65,8 +66,8 @@ const FOR_LOGIN: &str = "make the password of the user that the log names match 
 const FOR_EXPIRED_PASSWORD: &str = "as the database's administrator, lift the expiry for the user that the log names: \
     ALTER ROLE NAME VALID UNTIL 'infinity' in PostgreSQL, or ALTER USER with a new password in MySQL";
 const FOR_ACCESS_RULE: &str = "if the role may not log in, run ALTER ROLE NAME LOGIN; if the log names pg_hba.conf, \
-    admit the whole subnet of the service's network there; in MySQL, lift the lock or the limit with ALTER USER, as with \
-    ACCOUNT UNLOCK, or give the user the host %";
+    admit the whole subnet of the service's network there; in MySQL, lift the lock or the limit with ALTER USER, as \
+    with ACCOUNT UNLOCK, or give the user the host %";
 const FOR_MISSING_DATABASE: &str = "correct the database's name in the settings, or give a renamed database its \
     name back; create it only if it is new, and restore a backup if it was dropped";
 const FOR_SCHEMA: &str = "run the migration that this version needs, or deploy the version that matches the database; \
@@ -138,9 +139,11 @@ const FOR_MISSING_PARTITION: &str = "create the partition for the row that the d
     ... PARTITION OF; then repair the job that should create partitions in advance";
 const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads or recovers its data; if it keeps \
     crashing, remove that cause; if it shuts down or waits as a standby, end that state or restart it";
-const FOR_DATABASE_LIMIT: &str = "make the query or the value smaller, or raise the setting that the log \
-    names, in the service's command if that has it, and otherwise with ALTER SYSTEM and a reload or a restart of \
-    PostgreSQL, or in MySQL with SET GLOBAL, which lasts only until its next restart; if the stack is too deep, correct the function or trigger that calls itself";
+const FOR_DATABASE_LIMIT: &str = "make the query or the value smaller, or raise the setting that the log names, in the \
+    service's command if that has it, and otherwise with ALTER SYSTEM and a reload or a restart of PostgreSQL, or in \
+    MySQL with SET GLOBAL, which lasts only until its next restart; if the stack is too deep, correct the function or \
+    trigger that calls itself; a full table needs disk space, or with the MEMORY engine fewer rows or a higher \
+    max_heap_table_size";
 const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of \
     its data directory; then run BGSAVE in redis-cli; a restart of Redis loses its data, unless that or an export has \
     succeeded";
