@@ -30,9 +30,9 @@ const SYSTEM_DIRECTORIES: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"]
 const ADDED_LAUNCHERS: [&str; 5] = ["gosu", "su-exec", "tini", "tini-static", "dumb-init"];
 
 /// The shells and system programs that a command may name without a directory.
-const SYSTEM_LAUNCHERS: &str = "ash bash busybox catatonit choom chpst chroot chrt dash eatmydata env envdir exec \
-    flock ionice ksh nice nohup nsenter numactl prlimit runcon runuser s6-setuidgid setarch setpriv setsid setuidgid sh \
-    stdbuf strace su sudo taskset time timeout uclampset unshare zsh";
+const SYSTEM_LAUNCHERS: &str = "ash bash busybox capsh catatonit choom chpst chroot chrt dash eatmydata env envdir \
+    exec flock ionice ksh linux32 linux64 nice nohup nsenter numactl prlimit rbash runcon runuser s6-setuidgid setarch \
+    setpriv setsid setuidgid sg sh stdbuf strace su sudo taskset time timeout uclampset unshare zsh";
 
 /// Returns the host's path of the data directory, if the command certainly turns the append-only file on there.
 pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<PathBuf> {
@@ -52,7 +52,8 @@ pub(crate) fn append_only_directory(config: &ContainerConfig, mounts: &[MountPoi
     }
     let may_use_other_files = |word: &&str| has_extension(word, "conf") || RENAMING_OPTIONS.contains(word);
     // An earlier command of a shell script may change the directory, or convert the snapshot.
-    let is_script = words.contains(&"-c") && arguments.clone().any(|argument| has_several_commands(argument));
+    let mut before_server = arguments.take_while(|argument| !SERVERS.contains(&argument.as_str()));
+    let is_script = words.contains(&"-c") && before_server.any(|argument| has_several_commands(argument));
     if is_script || has_own_launcher(&words) || words.iter().any(may_use_other_files) {
         return None;
     }
@@ -200,6 +201,10 @@ mod tests {
             ),
             ("choom|-n|0|--|redis-server|--appendonly|yes", Some("/volume")),
             ("--syslog-ident|redis-server|--appendonly|yes", Some("/volume")),
+            (
+                "taskset|-c|0|redis-server|--requirepass|a&b|--appendonly|yes",
+                Some("/volume"),
+            ),
             ("timeout|1h|redis-server|--appendonly|yes", Some("/volume")),
             ("tini|-p|SIGTERM|--|redis-server|--appendonly|yes", Some("/volume")),
             ("docker-entrypoint.sh|redis-server|--appendonly|yes", Some("/volume")),
