@@ -238,7 +238,7 @@ fn options<'a>(words: &[&'a str]) -> BTreeMap<&'a str, Vec<&'a str>> {
 fn possible_secrets<'a>(words: &[&'a str]) -> impl Iterator<Item = &'a str> {
     let may_take_secret = |option: &str| match option.strip_prefix("--") {
         Some(name) => !name.contains('=') && SECRET_OPTIONS.iter().any(|part| name.to_lowercase().contains(part)),
-        None => option.starts_with('-') && option != "-c",
+        None => (option.starts_with('-') && option != "-c") || option.starts_with("pass"),
     };
     let pairs = words.windows(2).filter(move |pair| may_take_secret(pair[0]));
     pairs.filter_map(|pair| pair[1].split('=').next())
@@ -385,7 +385,11 @@ mod tests {
                 "valkey --requirepass secret --port 1",
                 "command [added --requirepass]",
             ),
-            ("app", "app -p --hunter --PWD --hunter-two", "command"),
+            (
+                "app",
+                "app -p --hunter --PWD --hunter-two password --hunter-three",
+                "command",
+            ),
             ("mysql", "mysql -phunter hunter=2 --Hunter2", "command"),
         ] {
             let words = |command: &'static str| Vec::from_iter(command.split(' '));
