@@ -28,8 +28,6 @@ const FOR_NOT_PERMITTED: &str = "if the log names a file, check its owner, and i
     which cap_add gives it";
 const FOR_KEY_FILE_MODE: &str = "if the file is a secret, give it mode: 0400 and the uid of the program's user in the \
     service's secrets, and deploy it; otherwise run chmod 600 on the file";
-const FOR_ADDRESS_IN_USE: &str =
-    "stop the other program that shares its network and has that port, or choose another port";
 const FOR_PRIVILEGED_PORT: &str =
     "choose a port above 1023, or set the service's sysctl net.ipv4.ip_unprivileged_port_start to 0";
 const FOR_QUERY_TIMEOUT: &str = "raise the timeout that the database's log names, such as statement_timeout, \
@@ -189,7 +187,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::NotPermitted => "an operation that is not permitted",
         LoggedError::KeyFileMode => "that it refuses a private key which other users may read",
         LoggedError::LocalAddress => "that no local address or port is available",
-        LoggedError::AddressInUse => "that its port is already in use",
+        LoggedError::AddressInUse => "that its port or its socket file is already in use",
         LoggedError::PrivilegedPort => "that it may not listen on its port",
         LoggedError::QueryTimeout => "that the database ends a query or a session after a timeout",
         LoggedError::SequenceExhausted => "that a sequence has reached its maximum",
@@ -328,7 +326,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::Unreachable => for_unreachable_server(spec, &restart),
         LoggedError::WrongKeyType => FOR_WRONG_KEY_TYPE.to_owned(),
         LoggedError::BusyScript => FOR_BUSY_SCRIPT.to_owned(),
-        LoggedError::PidFile => for_pid_file(spec, slot),
+        LoggedError::PidFile => for_leftover_file(spec, slot),
         LoggedError::ConnectionLimit => for_connection_limit(&restart),
         LoggedError::PoolExhausted => for_exhausted_pool(&restart),
         LoggedError::ClosedConnection => for_closed_connection(&restart),
@@ -345,7 +343,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
         LoggedError::FilePermission => for_file_permission(spec),
         LoggedError::NotPermitted => FOR_NOT_PERMITTED.to_owned(),
         LoggedError::KeyFileMode => FOR_KEY_FILE_MODE.to_owned(),
-        LoggedError::AddressInUse => FOR_ADDRESS_IN_USE.to_owned(),
+        LoggedError::AddressInUse => for_address_in_use(spec, slot),
         LoggedError::PrivilegedPort => FOR_PRIVILEGED_PORT.to_owned(),
         LoggedError::QueryTimeout => FOR_QUERY_TIMEOUT.to_owned(),
         LoggedError::SequenceExhausted => FOR_SEQUENCE_EXHAUSTED.to_owned(),
@@ -492,7 +490,15 @@ fn is_only_replica(spec: &ServiceSpec, slot: u64) -> bool {
     }
 }
 
-fn for_pid_file(spec: &ServiceSpec, slot: u64) -> String {
+fn for_address_in_use(spec: &ServiceSpec, slot: u64) -> String {
+    format!(
+        "for a port, stop the other program that shares its network and has it, or choose another; for a path, a killed \
+         task has probably left its socket behind, so {}",
+        for_leftover_file(spec, slot)
+    )
+}
+
+fn for_leftover_file(spec: &ServiceSpec, slot: u64) -> String {
     let delete = "if no other task uses the file that the log names, delete it";
     if !is_only_replica(spec, slot) {
         return format!("{delete} in the failing task's volume, on its node");
