@@ -138,6 +138,8 @@ pub enum LoggedError {
     DamagedData,
     /// Only an index is damaged, which the database can rebuild.
     DamagedIndex,
+    /// PostgreSQL lacks the files of a tablespace, whose directory may not be in a volume.
+    MissingTablespace,
     /// PostgreSQL does not start, because it cannot load one of its `shared_preload_libraries`.
     PreloadedLibrary,
     IncompatibleData,
@@ -168,6 +170,7 @@ impl LoggedError {
                     | Self::BusyScript
                     | Self::DatabaseNotReady
                     | Self::DamagedIndex
+                    | Self::MissingTablespace
                     | Self::SaveFailed
                     | Self::MissingPeer
                     | Self::ClusterDown
@@ -240,6 +243,6 @@ impl LoggedError {
     /// Returns whether this error explains any other that is logged with it.
     #[must_use]
     pub fn is_root_cause(self) -> bool {
-        self.may_mean_lost_data() || self == Self::ExpiredPassword
+        self.may_mean_lost_data() || matches!(self, Self::ExpiredPassword | Self::MissingTablespace)
     }
 }

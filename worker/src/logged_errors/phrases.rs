@@ -67,6 +67,10 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         &["read-only file system", "no usable temporary directory"],
     ),
     (
+        LoggedError::MissingTablespace,
+        &["\"pg_tblspc/*no such file", "fatal:  directory \"*\" does not exist"],
+    ),
+    (
         LoggedError::DamagedData,
         &[
             "invalid page in block",
@@ -896,6 +900,10 @@ mod tests {
             (
                 r#"ERROR:  could not resize shared memory segment "/PostgreSQL.1" to 8 bytes: No space left on device"#,
                 Some(LoggedError::SharedMemory),
+            ),
+            (
+                r#"could not open file "pg_tblspc/16393/PG_15_202209061/5/16394": No such file or directory"#,
+                Some(LoggedError::MissingTablespace),
             ),
             (
                 "OSError: [Errno 28] No space left on device",

@@ -115,6 +115,10 @@ const FOR_PRELOADED_LIBRARY: &str = "use an image that has that library, or corr
     or after ALTER SYSTEM in postgresql.auto.conf";
 const FOR_DAMAGED_INDEX: &str = "rebuild the index that the log names with REINDEX INDEX in psql, which loses no data; \
     then check the database's disk";
+const FOR_MISSING_TABLESPACE: &str = "do not restart or restore the database yet, which can delete the only copy: a \
+    tablespace outside its volumes is in no backup, and stays in its earlier container; find that with shoal ps -a on \
+    its node, and fetch the directory to which the link in pg_tblspc leads with shoal cp; then put those files in a \
+    volume, with their earlier owner, and mount it at that path";
 const FOR_API_REFUSAL: &str = "look up the status in the log, and that provider's notices: 404 or 410 means a wrong \
     URL or a retired API, 402 an unpaid account, 405 often a redirect that has turned POST into GET, and 400 or 422 a \
     request that it no longer accepts; then correct the account, the URL or the request; also check that its name \
@@ -258,6 +262,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::ReadOnlyDatabase => "a write to a read-only database",
         LoggedError::CacheFull => "that Redis has reached its maxmemory",
         LoggedError::DamagedData => "that files of the database are damaged or missing",
+        LoggedError::MissingTablespace => "that the files of a PostgreSQL tablespace are missing",
         LoggedError::DamagedIndex => "that an index of the database is damaged",
         LoggedError::PreloadedLibrary => "that PostgreSQL cannot load a library that its settings name",
         LoggedError::IncompatibleData => "that the data is from another version of the database",
@@ -270,7 +275,8 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
 /// Returns a clause. `spec` is the service that has the error, which may be a client of the one that causes it.
 /// `slot` is that of the task whose log has the error.
 pub(crate) fn remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
-    let remedy = usual_remedy(spec, slot, error);
+    let restart = format!("`shoal service update --force {}`", spec.name);
+    let remedy = usual_remedy(spec, slot, error, &restart);
     let variables = proxy_variables(spec);
     if variables.is_empty() || !may_come_from_proxy(error) {
         return remedy;
@@ -307,31 +313,31 @@ fn may_come_from_proxy(error: LoggedError) -> bool {
     )
 }
 
-fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError) -> String {
-    let restart = format!("`shoal service update --force {}`", spec.name);
+fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError, restart: &str) -> String {
     match error {
-        LoggedError::OpenFiles => more_open_files(spec, &restart),
-        LoggedError::Threads => for_threads(spec, &restart),
-        LoggedError::HeapFull => for_full_heap(&restart),
+        LoggedError::OpenFiles => more_open_files(spec, restart),
+        LoggedError::Threads => for_threads(spec, restart),
+        LoggedError::HeapFull => for_full_heap(restart),
         LoggedError::NoSpace => for_no_space(&spec.name),
         LoggedError::FileSize => for_file_size(spec),
         LoggedError::ReadOnlyFiles => for_read_only_files(spec).to_owned(),
-        LoggedError::LocalAddress => for_local_address(&restart),
+        LoggedError::LocalAddress => for_local_address(restart),
         LoggedError::MissingVariable => for_missing_variable(spec),
         LoggedError::Configuration => for_configuration(spec, "correct the setting that the log names"),
         LoggedError::PreloadedLibrary => for_configuration(spec, FOR_PRELOADED_LIBRARY),
+        LoggedError::MissingTablespace => FOR_MISSING_TABLESPACE.to_owned(),
         LoggedError::DamagedIndex => FOR_DAMAGED_INDEX.to_owned(),
         LoggedError::MissingFile => for_missing_file(spec),
         LoggedError::MissingSecret => for_missing_secret(spec),
-        LoggedError::Unreachable => for_unreachable_server(spec, &restart),
+        LoggedError::Unreachable => for_unreachable_server(spec, restart),
         LoggedError::WrongKeyType => FOR_WRONG_KEY_TYPE.to_owned(),
         LoggedError::BusyScript => FOR_BUSY_SCRIPT.to_owned(),
         LoggedError::PidFile => for_leftover_file(spec, slot),
-        LoggedError::ConnectionLimit => for_connection_limit(&restart),
-        LoggedError::PoolExhausted => for_exhausted_pool(&restart),
-        LoggedError::ClosedConnection => for_closed_connection(&restart),
-        LoggedError::AbortedTransaction => for_aborted_transaction(&restart),
-        LoggedError::LostSetup => for_lost_setup(&restart),
+        LoggedError::ConnectionLimit => for_connection_limit(restart),
+        LoggedError::PoolExhausted => for_exhausted_pool(restart),
+        LoggedError::ClosedConnection => for_closed_connection(restart),
+        LoggedError::AbortedTransaction => for_aborted_transaction(restart),
+        LoggedError::LostSetup => for_lost_setup(restart),
         LoggedError::DataInUse => for_data_in_use(spec),
         LoggedError::EmptyLockFile => for_empty_lock_file(spec, slot),
         LoggedError::Unknown => format!("read `shoal service logs {}`", spec.name),

@@ -259,6 +259,7 @@ fn rules_out_restart(error: LoggedError) -> bool {
         error,
         LoggedError::DamagedData
             | LoggedError::DamagedIndex
+            | LoggedError::MissingTablespace
             | LoggedError::NoSpace
             | LoggedError::SharedMemory
             | LoggedError::SequenceExhausted

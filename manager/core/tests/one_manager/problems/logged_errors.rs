@@ -454,6 +454,14 @@ fn a_server_s_limit_explains_the_connections_that_it_closes() {
 }
 
 #[test]
+fn a_missing_tablespace_is_fetched_and_not_restored() {
+    let error = LoggedError::MissingTablespace;
+    let fix = fail_with(&[("shop_web", error), ("shop_db", error)]).fix;
+    assert!(fix.starts_with("Do not restart or restore"), "{fix}");
+    assert!(fix.contains("shoal cp") && !fix.contains("backup restore"), "{fix}");
+}
+
+#[test]
 fn a_server_without_a_way_out_is_told_so() {
     let isolate: fn(&mut Swarm) = |swarm| {
         let spec = Box::new(NetworkSpec {
