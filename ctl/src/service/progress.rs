@@ -15,7 +15,6 @@ use shoal_console::error::daemon_text;
 use shoal_console::human::{ellipsis, short_id};
 use shoal_console::screen::{COUNTDOWN, Line};
 use shoal_syntax::human::counted;
-use shoal_syntax::label::SCHEDULE_HISTORY;
 use shoal_syntax::reason::UpdateReason;
 
 use crate::limits::{PROGRESS_ERROR_WIDTH, PROGRESS_LINES_MAX};
@@ -213,6 +212,11 @@ impl Progress {
             self.awaited_run = Some(job.job_iteration);
         }
         let run = self.awaited_run?;
+        // With a history of 1, the next run removes the result, so wait for that run instead.
+        if tasks_of(run).next().is_none() {
+            self.awaited_run = None;
+            return None;
+        }
         if run == job.job_iteration || tasks_of(run).any(|task| task.status.state <= TaskState::Running) {
             return None;
         }
@@ -370,9 +374,8 @@ fn run_failure(service: &Service, tasks: &[&Task]) -> Option<String> {
     }
     let unfinished = tasks.iter().filter(|task| !done.contains(&position(task)));
     Some(match unfinished.max_by_key(|task| task.created_at) {
-        Some(task) if task.status.state == TaskState::Shutdown => "the run was stopped before it finished".to_owned(),
-        Some(task) => format!("the run failed: {}", failure_text(task)),
-        None => format!("the run's result is unknown, because the next one has removed it: raise {SCHEDULE_HISTORY}"),
+        Some(task) if task.status.state != TaskState::Shutdown => format!("the run failed: {}", failure_text(task)),
+        Some(_) | None => "the run was stopped before it finished".to_owned(),
     })
 }
 

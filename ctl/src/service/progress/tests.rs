@@ -416,7 +416,12 @@ fn a_forced_run_is_judged_although_the_next_one_follows_at_once() {
     let other = task(1, TaskState::Complete);
     assert_eq!(run_failure(&pair, &[&failed, &retried, &other]), None);
     assert!(run_failure(&pair, &[&failed, &other]).unwrap().contains("failed"));
-    assert!(run_failure(&pair, &[]).unwrap().contains("unknown"));
+
+    let mut progress = Progress::new(Goal::ForcedUpdate);
+    progress.observe(seconds(0), &poll_with(&[TaskState::Running]));
+    let mut without_history = poll_with(&[TaskState::Complete, TaskState::Running]);
+    without_history.tasks.remove(0);
+    assert_eq!(progress.observe(seconds(1), &without_history).1, Verdict::Wait);
 }
 
 #[test]
