@@ -141,8 +141,8 @@ impl Controller {
         }
     }
 
-    /// Marks the stack of a site whose errors have just been recorded. That message may stand for a pending problem of
-    /// the stack's release or servers.
+    /// Marks the stack of a site whose errors have just been recorded. A pending problem of the stack's release or
+    /// servers may then need no message of its own.
     fn on_record_change(&mut self, change: &Difference<ProblemRecord>, tables: &Tables) {
         if change.before.is_none()
             && let Some(record) = &change.after

@@ -1,5 +1,5 @@
-//! Relates a site's outage to the release that caused it, so that the site's message can stand for the release's failure
-//! and for the server that it broke.
+//! Relates a site's outage to the release that caused it, so that the failed release and the server that it broke
+//! get no messages of their own.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ fn is_blamed_by(record: &ProblemRecord, revision: &StackRevision) -> bool {
     is_announced && problem.cause.contains(&format!("{} ", revision_name(revision)))
 }
 
-/// Lets the message about a site's outage stand for the failure of a server, if it has blamed that server's release. The
+/// Lists a server's failure under a site's outage, if the site's message has blamed that server's release. The
 /// site is announced first, because a release gives its servers more time to start.
 pub(super) fn relate_to_blaming_site(check: &mut Check<'_>, server: &Service) {
     let tables = check.tables;
@@ -45,7 +45,7 @@ pub(super) fn relate_to_blaming_site(check: &mut Check<'_>, server: &Service) {
     if !is_server || !runs_release || !changes_tasks_of(tables, &revision, name) {
         return;
     }
-    // So is that of a server which has worked since its release.
+    // The failure of a server that has worked since its release is another incident too.
     let mut tasks = tables.service_tasks(server.id);
     if tasks.any(|task| task.meta.created_at >= revision.meta.created_at && ran_steadily(task)) {
         return;

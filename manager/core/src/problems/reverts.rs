@@ -16,8 +16,8 @@ use crate::store::Tables;
 
 const MIGRATION_STAYS: &str = "The revert has not undone what its pre_start step or job did to the data.";
 
-const DATA_STAYS: &str = "That release did not change this service, but was reverted because it failed. Data that the \
-    release wrote may remain in a queue or a database.";
+const DATA_STAYS: &str = "That release did not change this service, but was reverted when this service failed. \
+    Data that the release wrote may remain in a queue or a database.";
 
 /// Names the stack's last deploy if its revert has left a migration, other data or a new secret in place, shortly before the
 /// service began to fail.

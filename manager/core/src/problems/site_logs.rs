@@ -225,7 +225,7 @@ fn may_follow(of_site: LoggedError, of_server: LoggedError) -> bool {
     if of_site == of_server {
         return true;
     }
-    // The server hangs up on such a request, and so does not tell the client why.
+    // The server closes the connection after such a request, without sending the client an error.
     let ends_connection = matches!(of_server, LoggedError::DatabaseLimit | LoggedError::RedisLimit);
     if ends_connection && of_site == LoggedError::ClosedConnection {
         return true;

@@ -205,7 +205,8 @@ impl Tracker {
         if cause.is_none_or(|cause| cause.cleared.is_some() || cause.severity() < finding.problem.severity) {
             finding.cause = None;
         }
-        // A site's outage can stand for its server's failure, which in turn may explain the exits of the site's tasks.
+        // Avoid a cycle: a database's problem can be listed under its site's errors, and the site's exits under the
+        // database's problem.
         if finding.cause.as_ref().is_some_and(|cause| !self.can_link(&key, cause)) {
             finding.cause = None;
         }
