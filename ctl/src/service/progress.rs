@@ -212,7 +212,7 @@ impl Progress {
             self.awaited_run = Some(job.job_iteration);
         }
         let run = self.awaited_run?;
-        // With a history of 1, the next run removes the result, so wait for that run instead.
+        // Later runs may have pushed the result out of a short history, so wait for the current run instead.
         if tasks_of(run).next().is_none() {
             self.awaited_run = None;
             return None;

@@ -26,6 +26,9 @@ pub fn decide(tables: &Tables, service: &Service, now: Timestamp) -> Plan {
     for run in state.runs.iter_mut().filter(|run| run.end.is_none()) {
         run.end = job::outcome(tables, service, run.iteration).map(|outcome| RunEnd { at: now, outcome });
     }
+    if state.runs != stored.runs {
+        keep_finished(&mut state.runs, schedule.history);
+    }
     // A new schedule starts from now, and does not catch up on earlier due times.
     if state.processed_until == Timestamp::default() {
         state.processed_until = now;
@@ -171,16 +174,9 @@ impl CronContext<'_> {
                 });
             }
         }
-        // Drop the oldest finished runs, leaving room in the history for the new one.
-        let finished_count = runs.iter().filter(|run| run.end.is_some()).count();
-        let mut excess = (finished_count + 1).saturating_sub(self.schedule.history);
-        runs.retain(|run| {
-            let expired = run.end.is_some() && excess > 0;
-            if expired {
-                excess -= 1;
-            }
-            !expired
-        });
+        // Leave room in the history for the new run. The last result stays even in a history of 1, or nobody would see the
+        // failures of a job whose runs leave no gap.
+        keep_finished(runs, self.schedule.history.saturating_sub(1).max(1));
         // The default iteration marks a run that is starting. The executor replaces it with the version of its write.
         runs.push(JobRun {
             iteration: Version::default(),
@@ -189,6 +185,19 @@ impl CronContext<'_> {
             end: None,
         });
     }
+}
+
+/// Drops the oldest finished runs until at most `count` remain.
+fn keep_finished(runs: &mut Vec<JobRun>, count: usize) {
+    let finished_count = runs.iter().filter(|run| run.end.is_some()).count();
+    let mut excess = finished_count.saturating_sub(count);
+    runs.retain(|run| {
+        let expired = run.end.is_some() && excess > 0;
+        if expired {
+            excess -= 1;
+        }
+        !expired
+    });
 }
 
 #[cfg(test)]

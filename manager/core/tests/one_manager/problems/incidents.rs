@@ -101,6 +101,15 @@ fn a_hung_run_is_reported_and_replaced() {
 }
 
 #[test]
+fn runs_without_gaps_are_reported_with_a_history_of_one() {
+    let mut swarm = Swarm::new();
+    let spec = labelled("schedule.concurrency", "replace", job("endless"));
+    swarm.create(labelled("schedule.history", "1", spec));
+    swarm.wait(300);
+    assert_eq!(swarm.recorded(), [(Rule::JobFailed, true)]);
+}
+
+#[test]
 fn a_run_that_fails_its_release_gives_one_message() {
     // Problems are evaluated once a second, so the whole revert may fall between two evaluations.
     for millis in [0, 250, 500, 750] {
