@@ -1,10 +1,13 @@
-//! Describes the errors that nodes recognize in the logs of tasks, and gives their remedies.
+//! Gives the remedies for the errors that nodes recognize in the logs of tasks.
 //!
-//! A description only says what the log reports. A visitor can often write to a log, so no remedy has a command that
-//! changes data when it is pasted as it is, except for the deletion of an empty lock file.
+//! A visitor can often write to a log, so no remedy has a command that changes data when it is pasted as it is, except
+//! for the deletion of an empty lock file.
+
+mod descriptions;
 
 use shoal_proto::model::{LoggedError, MountKind, SecretOrConfigTarget, ServiceMode, ServiceSpec, UpdateOrder};
 
+pub(crate) use self::descriptions::describe;
 use super::remedies::{fresh_container, in_compose_file, more_processes, up_command};
 use crate::names::{name_list, shell_word};
 use crate::store::mounts::{data_paths, local_mounts};
@@ -172,105 +175,6 @@ const FOR_REQUEST_RATE: &str = "these limits see only the address of Shoal's pro
     the visitor's with set_real_ip_from and real_ip_header X-Forwarded-For, or raise the limit";
 const FOR_FAILED_CALL: &str = "read why it fails, and find the server that the failing page calls; if its answer is \
     invalid or incomplete, have its owner repair it, or the proxy in front of it";
-
-/// Continues "Its log reports".
-pub(crate) fn describe(error: LoggedError) -> &'static str {
-    match error {
-        LoggedError::OpenFiles => "too many open files",
-        LoggedError::Threads => "that no further process or thread can be started",
-        LoggedError::HeapFull => "that the language's runtime has reached its own memory limit",
-        LoggedError::WebServerLimit => "that the web server has reached its limit of connections",
-        LoggedError::RequestRate => "that nginx refuses requests because of limit_req or limit_conn",
-        LoggedError::RequestLimit => "that nginx refuses requests or answers because of their size",
-        LoggedError::WorkerTimeout => "that the server ends requests which take longer than its timeout",
-        LoggedError::SharedMemory => "that PostgreSQL's /dev/shm is full",
-        LoggedError::NoSpace => "a full disk or tmpfs",
-        LoggedError::FileSize => "that a file has reached the largest size that it may have",
-        LoggedError::ReadOnlyFiles => "a write to a read-only file system",
-        LoggedError::FilePermission => "a denied permission",
-        LoggedError::NotPermitted => "an operation that is not permitted",
-        LoggedError::KeyFileMode => "that it refuses a private key which other users may read",
-        LoggedError::LocalAddress => "that no local address or port is available",
-        LoggedError::AddressInUse => "that its port or its socket file is already in use",
-        LoggedError::PrivilegedPort => "that it may not listen on its port",
-        LoggedError::QueryTimeout => "that the database ends a query or a session after a timeout",
-        LoggedError::SequenceExhausted => "that a sequence has reached its maximum",
-        LoggedError::MissingCode => "a missing module or library",
-        LoggedError::Configuration => "an error in a configuration file",
-        LoggedError::MissingVariable => "that an environment variable is not set",
-        LoggedError::MissingFile => "a missing file",
-        LoggedError::MissingSecret => "that a file in /run/secrets does not exist",
-        LoggedError::PidFile => "that it finds the PID file of another run, which a killed program leaves behind",
-        LoggedError::KeyMismatch => "that its certificate does not match its private key",
-        LoggedError::ParseError => "that it cannot parse data which it receives or reads, such as JSON or XML",
-        LoggedError::Encoding => "data in another character encoding than it expects, or compressed data",
-        LoggedError::Exception => "an exception",
-        LoggedError::ApiRefusal => "that a server which it calls refuses its requests with a 4xx status",
-        LoggedError::UnfollowedRedirect => "that a server which it calls sends a redirect that it cannot follow",
-        LoggedError::CallFailed => "that a call to another server fails",
-        LoggedError::MailRefused => "that a mail server refuses its messages",
-        LoggedError::ApiKey => "that a server which it calls rejects its API key, token or password",
-        LoggedError::ApiForbidden => "that a server which it calls refuses its requests with status 403",
-        LoggedError::ApiQuota => "that an API which it calls refuses further requests with status 429",
-        LoggedError::ApiFailure => "that a server which it calls answers with a 5xx status",
-        LoggedError::ValueTooLarge => "that a value is too large for its column in the database",
-        LoggedError::RefusedValue => "that the database refuses a value, because of a constraint or the column's type",
-        LoggedError::Deadlock => "deadlocks in the database",
-        LoggedError::AbortedTransaction => "that it keeps using a database transaction that has failed",
-        LoggedError::TransactionIds => "that PostgreSQL refuses writes, because it has run out of transaction IDs",
-        LoggedError::NameLookup => "a host name that does not resolve",
-        LoggedError::ConnectionRefused => "that a server refuses the connection",
-        LoggedError::ConnectionReset => "that a server which it calls resets the connection",
-        LoggedError::Unreachable => "that a server's address cannot be reached",
-        LoggedError::WrongKeyType => "that a key in Redis holds another type of value than it expects",
-        LoggedError::BusyScript => "that a script keeps Redis busy",
-        LoggedError::Certificate => "that it does not accept a server's certificate",
-        LoggedError::CertificateName => "that a server's certificate is for another host name",
-        LoggedError::RevocationList => "that its certificate revocation list (CRL) has expired or is missing",
-        LoggedError::TlsHandshake => "that the TLS handshake with a server fails",
-        LoggedError::ClientCertificate => "that a server refuses its client certificate, or demands one",
-        LoggedError::Clock => "a certificate or a token that is not valid yet, or a wrong clock",
-        LoggedError::ReadTimeout => "that a server which it calls does not answer in time",
-        LoggedError::ProtectedMode => "that Redis is in protected mode, and refuses other containers",
-        LoggedError::ClosedDatabase => "that the database has been closed to all connections",
-        LoggedError::AccessRule => "that the database's access rules refuse the login",
-        LoggedError::RedisLogin => "that Redis expects another password than the program sends",
-        LoggedError::Login => "that the database rejects the user name or the password",
-        LoggedError::ExpiredPassword => "that the password of a database user has expired",
-        LoggedError::ConnectionLimit => "that the database has reached its limit of connections",
-        LoggedError::PoolExhausted => "that its connection pool is exhausted",
-        LoggedError::ClosedConnection => "that it uses a connection that has been closed",
-        LoggedError::MissingDatabase => "that the database does not exist",
-        LoggedError::Schema => "that a table or a column does not exist",
-        LoggedError::QueryMismatch => "that a query does not fit the database's types, functions, views or constraints",
-        LoggedError::ExistingTable => "that a table or an index which it creates exists already",
-        LoggedError::DatabaseTls => "that it demands TLS, which its database does not offer",
-        LoggedError::QueryError => "that the database answers a query with an error",
-        LoggedError::MissingPartition => "that a table has no partition for a new row",
-        LoggedError::DatabaseNotReady => "that the database is starting, recovering or shutting down",
-        LoggedError::RedisLimit => "that a value or an answer exceeds a limit of Redis",
-        LoggedError::IndexRowSize => "that a value is too large for an index of the database",
-        LoggedError::DatabaseLimit => "that a query or a value exceeds a limit of the database",
-        LoggedError::LostSetup => "that a prepared statement, a script or a consumer group is lost or outdated",
-        LoggedError::SaveFailed => "that Redis refuses writes, because it cannot save its data",
-        LoggedError::MissingPeer => "that Redis refuses commands, because it lacks a replica or its primary",
-        LoggedError::ClusterDown => "that Redis is in cluster mode, and that not all of its slots are served",
-        LoggedError::Privilege => "that the database user lacks a privilege",
-        LoggedError::DuplicateKey => "that the database refuses a duplicate key",
-        LoggedError::Lock => "that another session holds a lock in the database",
-        LoggedError::ReadOnlyReplica => "a write to a Redis that is a read-only replica",
-        LoggedError::ReadOnlyDatabase => "a write to a read-only database",
-        LoggedError::CacheFull => "that Redis has reached its maxmemory",
-        LoggedError::DamagedData => "that files of the database are damaged or missing",
-        LoggedError::MissingTablespace => "that the files of a PostgreSQL tablespace are missing",
-        LoggedError::DamagedIndex => "that an index of the database is damaged",
-        LoggedError::PreloadedLibrary => "that PostgreSQL cannot load a library that its settings name",
-        LoggedError::IncompatibleData => "that the data is from another version of the database",
-        LoggedError::DataInUse => "that another database server uses the same data",
-        LoggedError::EmptyLockFile => "that a crash has left PostgreSQL's lock file empty",
-        LoggedError::Unknown => "an error",
-    }
-}
 
 /// Returns a clause. `spec` is the service that has the error, which may be a client of the one that causes it.
 /// `slot` is that of the task whose log has the error.
