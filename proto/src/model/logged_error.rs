@@ -35,6 +35,8 @@ pub enum LoggedError {
     AddressInUse,
     PrivilegedPort,
     MissingCode,
+    /// A file of the program's own code cannot be compiled.
+    InvalidCode,
     Configuration,
     MissingVariable,
     MissingFile,

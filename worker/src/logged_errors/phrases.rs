@@ -757,6 +757,21 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "sqlstate: '",
         ],
     ),
+    // Not `SyntaxError` alone, which JavaScript also raises for invalid data.
+    (
+        LoggedError::InvalidCode,
+        &[
+            "php parse error: ",
+            "cannot redeclare ",
+            "syntaxerror: invalid syntax",
+            "syntaxerror: unterminated *literal",
+            "syntaxerror: *was never closed",
+            "syntaxerror: unexpected end of input",
+            "syntaxerror: invalid or unexpected token",
+            "syntaxerror: *has already been declared",
+            "indentationerror: ",
+        ],
+    ),
     // nginx ends any other error in its configuration with the file's path.
     (LoggedError::Configuration, &["[emerg] * in /"]),
     (
@@ -766,7 +781,6 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "panic serving ",
             "' *panicked at ",
             "php fatal error: ",
-            "php parse error: ",
             "nomethoderror",
         ],
     ),
@@ -891,6 +905,20 @@ mod tests {
         ] {
             let line = format!("pymysql.err.OperationalError: (1, \"{message}\")");
             assert_eq!(recognize(&line), Some(error), "{line}");
+        }
+    }
+
+    #[test]
+    fn faults_of_the_code_and_its_files_are_recognized() {
+        for (line, error) in [
+            (
+                "PHP Parse error:  syntax error, unexpected end of file in /www/index.php on line 9",
+                LoggedError::InvalidCode,
+            ),
+            ("SyntaxError: '(' was never closed", LoggedError::InvalidCode),
+            ("SyntaxError: Unexpected end of JSON input", LoggedError::ParseError),
+        ] {
+            assert_eq!(recognize(line), Some(error), "{line}");
         }
     }
 
@@ -1040,7 +1068,7 @@ mod tests {
             ),
             (
                 "PHP Parse error:  syntax error, unexpected end of file",
-                Some(LoggedError::Exception),
+                Some(LoggedError::InvalidCode),
             ),
             (
                 "NoMethodError (undefined method 'name' for nil):",

@@ -217,6 +217,10 @@ fn may_come_from_proxy(error: LoggedError) -> bool {
     )
 }
 
+#[expect(
+    clippy::too_many_lines,
+    reason = "one exhaustive match, so that a new error does not compile without a remedy"
+)]
 fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError, restart: &str) -> String {
     match error {
         LoggedError::OpenFiles => more_open_files(spec, restart),
@@ -258,6 +262,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError, restart: &str
         LoggedError::QueryTimeout => FOR_QUERY_TIMEOUT.to_owned(),
         LoggedError::SequenceExhausted => FOR_SEQUENCE_EXHAUSTED.to_owned(),
         LoggedError::MissingCode => FOR_MISSING_CODE.to_owned(),
+        LoggedError::InvalidCode => for_invalid_code(spec),
         LoggedError::ApiKey => FOR_API_KEY.to_owned(),
         LoggedError::ApiForbidden => FOR_API_FORBIDDEN.to_owned(),
         LoggedError::ApiQuota => FOR_API_QUOTA.to_owned(),
@@ -543,6 +548,14 @@ fn paths_on_node(spec: &ServiceSpec) -> String {
         return String::new();
     }
     format!(" (on the task's node, {})", name_list(renamed))
+}
+
+fn for_invalid_code(spec: &ServiceSpec) -> String {
+    format!(
+        "correct the file and the line that the log names{}; if an upload, an edit or a plugin's update has changed that \
+         file, put its complete earlier version back; if the runtime has changed, return to its earlier version",
+        paths_on_node(spec)
+    )
 }
 
 fn for_missing_file(spec: &ServiceSpec) -> String {

@@ -326,6 +326,7 @@ fn may_follow_command(error: LoggedError) -> bool {
                 | LoggedError::ParseError
                 | LoggedError::Encoding
                 | LoggedError::MissingCode
+                | LoggedError::InvalidCode
                 | LoggedError::MissingFile
                 | LoggedError::FilePermission
                 | LoggedError::ConnectionRefused

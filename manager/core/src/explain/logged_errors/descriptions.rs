@@ -4,6 +4,10 @@
 use shoal_proto::model::LoggedError;
 
 /// Continues "Its log reports".
+#[expect(
+    clippy::too_many_lines,
+    reason = "one exhaustive match, so that a new error does not compile without a description"
+)]
 pub(crate) fn describe(error: LoggedError) -> &'static str {
     match error {
         LoggedError::OpenFiles => "too many open files",
@@ -26,6 +30,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::QueryTimeout => "that the database ends a query or a session after a timeout",
         LoggedError::SequenceExhausted => "that a sequence has reached its maximum",
         LoggedError::MissingCode => "a missing module or library",
+        LoggedError::InvalidCode => "a syntax error, or a name that its code declares twice",
         LoggedError::Configuration => "an error in a configuration file",
         LoggedError::MissingVariable => "that an environment variable is not set",
         LoggedError::MissingFile => "a missing file",
