@@ -645,6 +645,10 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "cannot find module '",
             "cannot find package '",
             "cannot load such file -- ",
+            "importerror: cannot import name",
+            "call to undefined function ",
+            "error: class \"*\" not found",
+            "could not find driver",
             "error while loading shared libraries",
         ],
     ),
@@ -672,6 +676,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "can't open file '*no such file",
             "enoent: no such file",
             "failed to open stream: no such file",
+            "failed opening required '",
             "[crit] *failed (2: no such file",
             "no such file or directory @ ",
             "java.nio.file.nosuchfileexception",
@@ -916,6 +921,14 @@ mod tests {
                 LoggedError::InvalidCode,
             ),
             ("SyntaxError: '(' was never closed", LoggedError::InvalidCode),
+            (
+                "PHP Fatal error:  Uncaught Error: Call to undefined function mb_strlen()",
+                LoggedError::MissingCode,
+            ),
+            (
+                "PHP Fatal error:  Uncaught Error: Failed opening required '/www/firewall.php'",
+                LoggedError::MissingFile,
+            ),
             ("SyntaxError: Unexpected end of JSON input", LoggedError::ParseError),
         ] {
             assert_eq!(recognize(line), Some(error), "{line}");
@@ -1138,7 +1151,7 @@ mod tests {
             ),
             (
                 "ImportError: cannot import name 'pay' from partially initialized module",
-                Some(LoggedError::Exception),
+                Some(LoggedError::MissingCode),
             ),
             (
                 "certificate verify failed: CRL has expired",

@@ -36,7 +36,9 @@ const FOR_PRIVILEGED_PORT: &str =
 const FOR_QUERY_TIMEOUT: &str = "raise the timeout that the database's log names, such as statement_timeout, \
     idle_in_transaction_session_timeout or max_statement_time, or make the query or its transaction faster";
 const FOR_SEQUENCE_EXHAUSTED: &str = "change that sequence and its column to bigint";
-const FOR_MISSING_CODE: &str = "add the missing module or library to the image, or check the mount that should have it";
+const FOR_MISSING_CODE: &str = "add the module, extension or library that the log names to the image, or check the mount \
+    that should have it; if it was upgraded while the program ran, restart that; otherwise use the version that the \
+    code expects, and look for a circular import";
 const FOR_API_KEY: &str = "get a valid key or token from that provider, and put it in the service's secret, with shoal \
     secret update, or in its variable; if the key is valid, check whether the URL now redirects to another host, to \
     which clients send no key";

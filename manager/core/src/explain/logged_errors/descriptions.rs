@@ -29,7 +29,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::PrivilegedPort => "that it may not listen on its port",
         LoggedError::QueryTimeout => "that the database ends a query or a session after a timeout",
         LoggedError::SequenceExhausted => "that a sequence has reached its maximum",
-        LoggedError::MissingCode => "a missing module or library",
+        LoggedError::MissingCode => "a missing module, function or library",
         LoggedError::InvalidCode => "a syntax error, or a name that its code declares twice",
         LoggedError::Configuration => "an error in a configuration file",
         LoggedError::MissingVariable => "that an environment variable is not set",
