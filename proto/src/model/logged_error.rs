@@ -43,6 +43,8 @@ pub enum LoggedError {
     /// The missing file is in `/run/secrets`.
     MissingSecret,
     PidFile,
+    /// A file changes or vanishes while the program copies it.
+    ChangingFile,
     /// A server's certificate does not belong to its private key.
     KeyMismatch,
     ParseError,

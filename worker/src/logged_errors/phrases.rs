@@ -661,6 +661,14 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "data directory *has wrong ownership",
         ],
     ),
+    (
+        LoggedError::ChangingFile,
+        &[
+            "file changed as we read it",
+            "file removed before we read it",
+            "some files vanished before",
+        ],
+    ),
     (LoggedError::NotPermitted, &["operation not permitted"]),
     (
         LoggedError::MissingSecret,
@@ -921,6 +929,10 @@ mod tests {
                 LoggedError::InvalidCode,
             ),
             ("SyntaxError: '(' was never closed", LoggedError::InvalidCode),
+            (
+                "tar: data/app.log: file changed as we read it",
+                LoggedError::ChangingFile,
+            ),
             (
                 "PHP Fatal error:  Uncaught Error: Call to undefined function mb_strlen()",
                 LoggedError::MissingCode,

@@ -39,6 +39,8 @@ const FOR_SEQUENCE_EXHAUSTED: &str = "change that sequence and its column to big
 const FOR_MISSING_CODE: &str = "add the module, extension or library that the log names to the image, or check the mount \
     that should have it; if it was upgraded while the program ran, restart that; otherwise use the version that the \
     code expects, and look for a circular import";
+const FOR_CHANGING_FILE: &str = "another program writes to that file, so its copy may be inconsistent; leave it out with \
+    --exclude if it is a log or a cache; otherwise pause its writer during the run, or copy a database's dump instead";
 const FOR_API_KEY: &str = "get a valid key or token from that provider, and put it in the service's secret, with shoal \
     secret update, or in its variable; if the key is valid, check whether the URL now redirects to another host, to \
     which clients send no key";
@@ -265,6 +267,7 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError, restart: &str
         LoggedError::SequenceExhausted => FOR_SEQUENCE_EXHAUSTED.to_owned(),
         LoggedError::MissingCode => FOR_MISSING_CODE.to_owned(),
         LoggedError::InvalidCode => for_invalid_code(spec),
+        LoggedError::ChangingFile => FOR_CHANGING_FILE.to_owned(),
         LoggedError::ApiKey => FOR_API_KEY.to_owned(),
         LoggedError::ApiForbidden => FOR_API_FORBIDDEN.to_owned(),
         LoggedError::ApiQuota => FOR_API_QUOTA.to_owned(),

@@ -36,6 +36,7 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::MissingFile => "a missing file",
         LoggedError::MissingSecret => "that a file in /run/secrets does not exist",
         LoggedError::PidFile => "that it finds the PID file of another run, which a killed program leaves behind",
+        LoggedError::ChangingFile => "that a file has changed or vanished while it was being read",
         LoggedError::KeyMismatch => "that its certificate does not match its private key",
         LoggedError::ParseError => "that it cannot parse data which it receives or reads, such as JSON or XML",
         LoggedError::Encoding => "data in another character encoding than it expects, or compressed data",
