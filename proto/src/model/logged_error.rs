@@ -110,6 +110,10 @@ pub enum LoggedError {
     DatabaseNotReady,
     /// A query or a value exceeds one of the database's settings.
     DatabaseLimit,
+    /// MySQL has as many prepared statements as it allows, which any of its clients may hold.
+    StatementLimit,
+    /// A table of MySQL has filled its disk, or the memory that its engine may use.
+    FullTable,
     IndexRowSize,
     RedisLimit,
     /// The database has forgotten a prepared statement, a script or a consumer group, or can no longer use it.
@@ -205,6 +209,8 @@ impl LoggedError {
                 | Self::QueryError
                 | Self::MissingPartition
                 | Self::DatabaseLimit
+                | Self::StatementLimit
+                | Self::FullTable
                 | Self::LostSetup
                 | Self::Privilege
                 | Self::DuplicateKey

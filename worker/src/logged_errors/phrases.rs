@@ -217,11 +217,11 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "stack depth limit exceeded",
             "bigger than 'max_allowed_packet'",
             "more than max_join_size rows",
-            "more than max_prepared_stmt_count",
             "out of sort memory",
-            "the table '*' is full",
         ],
     ),
+    (LoggedError::StatementLimit, &["more than max_prepared_stmt_count"]),
+    (LoggedError::FullTable, &["the table '*' is full"]),
     (
         LoggedError::LostSetup,
         &[

@@ -151,8 +151,9 @@ const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads 
 const FOR_DATABASE_LIMIT: &str = "make the query or the value smaller, or raise the setting that the log names, in the \
     service's command if that has it, and otherwise with ALTER SYSTEM and a reload or a restart of PostgreSQL, or in \
     MySQL with SET GLOBAL, which lasts only until its next restart; if the stack is too deep, correct the function or \
-    trigger that calls itself; a full table needs disk space, or with the MEMORY engine fewer rows or a higher \
-    max_heap_table_size";
+    trigger that calls itself";
+const FOR_FULL_TABLE: &str = "free space on the database's disk; if the table has the MEMORY engine, delete its old \
+    rows, or raise max_heap_table_size and then run ALTER TABLE NAME ENGINE=MEMORY";
 const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of \
     its data directory; then run BGSAVE in redis-cli; a restart of Redis loses its data, unless that or an export has \
     succeeded";
@@ -319,6 +320,8 @@ fn usual_remedy(spec: &ServiceSpec, slot: u64, error: LoggedError, restart: &str
         LoggedError::RedisLimit => FOR_REDIS_LIMIT.to_owned(),
         LoggedError::IndexRowSize => FOR_INDEX_ROW_SIZE.to_owned(),
         LoggedError::DatabaseLimit => FOR_DATABASE_LIMIT.to_owned(),
+        LoggedError::StatementLimit => for_statement_limit(restart),
+        LoggedError::FullTable => FOR_FULL_TABLE.to_owned(),
         LoggedError::SaveFailed => FOR_SAVE_FAILED.to_owned(),
         LoggedError::MissingPeer => FOR_MISSING_PEER.to_owned(),
         LoggedError::ClusterDown => FOR_CLUSTER_DOWN.to_owned(),
@@ -364,6 +367,14 @@ fn for_connection_limit(restart: &str) -> String {
          client_addr of pg_stat_activity shows it, in MySQL SHOW PROCESSLIST does, and in Redis CLIENT LIST; \
          if those sessions wait, as its column wait_event shows, remove that cause; otherwise give the clients smaller \
          pools, or raise the database's limit"
+    )
+}
+
+fn for_statement_limit(restart: &str) -> String {
+    format!(
+        "restart the client that does not close its statements, as with {restart} if it is this one; all clients share \
+         the limit, and SHOW PROCESSLIST lists them; then make it close them, because a higher max_prepared_stmt_count \
+         only delays the next failure"
     )
 }
 

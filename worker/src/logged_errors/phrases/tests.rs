@@ -38,8 +38,9 @@ fn the_errors_of_mariadb_are_recognized() {
         ),
         (
             "Can't create more than max_prepared_stmt_count statements",
-            LoggedError::DatabaseLimit,
+            LoggedError::StatementLimit,
         ),
+        ("The table 'sessions' is full", LoggedError::FullTable),
         (
             "Index for table 'm' is corrupt; try to repair it",
             LoggedError::DamagedData,

@@ -87,6 +87,8 @@ pub(crate) fn describe(error: LoggedError) -> &'static str {
         LoggedError::RedisLimit => "that a value or an answer exceeds a limit of Redis",
         LoggedError::IndexRowSize => "that a value is too large for an index of the database",
         LoggedError::DatabaseLimit => "that a query or a value exceeds a limit of the database",
+        LoggedError::StatementLimit => "that the database has reached its limit of prepared statements",
+        LoggedError::FullTable => "that a table of the database is full",
         LoggedError::LostSetup => "that a prepared statement, a script or a consumer group is lost or outdated",
         LoggedError::SaveFailed => "that Redis refuses writes, because it cannot save its data",
         LoggedError::MissingPeer => "that Redis refuses commands, because it lacks a replica or its primary",
