@@ -204,7 +204,7 @@ pub(super) fn competing_client(
     None
 }
 
-fn is_client_of(client: &Service, server: &Service) -> bool {
+pub(super) fn is_client_of(client: &Service, server: &Service) -> bool {
     let declared = client.spec.dependencies().unwrap_or_default();
     let is_declared = declared.iter().any(|(name, _)| *name == server.spec.name);
     client.id != server.id && (is_declared || names_host(&client.spec, &server.spec))

@@ -4,6 +4,7 @@ use shoal_proto::model::{LoggedError, Service, ServiceId, Timestamp};
 
 use super::check::{Check, sentence};
 use super::dependencies::servers_and_backends;
+use super::server_changes::is_client_of;
 use super::task_fixes::{logs_command, restart_command, server_restart};
 use super::waits::{Link, Peer, fails_alone, peer_at, reported_tasks};
 use crate::alerts::LOG_OF_TASK;
@@ -85,6 +86,7 @@ pub(super) fn logged_cause(
         cause = format!("{cause} {hint}");
     }
     cause += &describe_node(check, link, error);
+    cause += &describe_other_clients(check.tables, site, servers, error);
     // The log may have only an address.
     if error == LoggedError::ConnectionRefused && link.service.id == site.id && !servers.is_empty() {
         let names = servers.iter().map(|server| server.spec.name.clone()).collect();
@@ -174,6 +176,29 @@ fn describe_node(check: &Check<'_>, link: Link<'_>, error: LoggedError) -> Strin
         }
     }
     text
+}
+
+/// Names the other clients of the site's servers if one of them may be behind the error. The sentence begins with a
+/// space.
+fn describe_other_clients(tables: &Tables, site: &Service, servers: &[&Service], error: LoggedError) -> String {
+    let may_be_of_other_client = matches!(
+        error,
+        LoggedError::StatementLimit | LoggedError::Lock | LoggedError::Deadlock
+    );
+    if !may_be_of_other_client {
+        return String::new();
+    }
+    let stack = site.spec.stack().unwrap_or_default();
+    let mut names = Vec::new();
+    for other in tables.stack_services(stack).filter(|other| other.id != site.id) {
+        if servers.iter().any(|server| is_client_of(other, server)) {
+            names.push(other.spec.name.clone());
+        }
+    }
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(" The site shares its servers with {}.", name_list(names))
 }
 
 /// Like [`logged_cause`], for the backends that the site's settings do not name. A service without a server is a worker,

@@ -462,6 +462,22 @@ fn a_missing_tablespace_is_fetched_and_not_restored() {
 }
 
 #[test]
+fn the_limit_of_prepared_statements_names_the_other_clients() {
+    let add_importer: fn(&mut Swarm) = |swarm| {
+        let mut importer = attached("importer", in_stack("shop", "importer", service("importer", 1)));
+        importer.task.container.env.push("DATABASE_HOST=db".to_owned());
+        swarm.create(importer);
+        swarm.wait(1000);
+    };
+    let problem = fail_after(add_importer, &[("shop_web", LoggedError::StatementLimit)], None);
+    assert!(
+        problem.cause.ends_with("its servers with shop_importer."),
+        "{problem:?}"
+    );
+    assert!(problem.fix.starts_with("Restart the client"), "{problem:?}");
+}
+
+#[test]
 fn a_server_without_a_way_out_is_told_so() {
     let isolate: fn(&mut Swarm) = |swarm| {
         let spec = Box::new(NetworkSpec {
