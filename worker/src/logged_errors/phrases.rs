@@ -83,8 +83,6 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "database page corruption",
             "ib_logfile0 was not found",
             "doesn't exist in engine",
-            "is marked as crashed",
-            "index for table *is corrupt",
             "bad file format reading the append only file",
             "missing chunk number *for toast value",
             "unable to obtain the aof file",
@@ -100,6 +98,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "index \"*\" contains unexpected zero page",
             "index \"*\" contains corrupted page",
             "index \"*\" is not a btree",
+            "is marked as crashed",
+            "index for table *is corrupt",
         ],
     ),
     (

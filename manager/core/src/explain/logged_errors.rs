@@ -120,8 +120,9 @@ const FOR_READ_TIMEOUT: &str = "repair the server that the failing page calls, o
 const FOR_PRELOADED_LIBRARY: &str = "use an image that has that library, or correct shared_preload_libraries or \
     session_preload_libraries, and restart the database; the setting is in the service's command, in postgresql.conf, \
     or after ALTER SYSTEM in postgresql.auto.conf";
-const FOR_DAMAGED_INDEX: &str = "rebuild the index that the log names with REINDEX INDEX in psql, which loses no data; \
-    then check the database's disk";
+const FOR_DAMAGED_INDEX: &str = "in PostgreSQL, rebuild the index that the log names with REINDEX INDEX, which loses no \
+    data; in MySQL, copy the table's files, and then run REPAIR TABLE NAME, which drops any row that it cannot read; \
+    afterwards, check the database's disk";
 const FOR_MISSING_TABLESPACE: &str = "do not restart or restore the database yet, which can delete the only copy: a \
     tablespace outside its volumes is in no backup, and stays in its earlier container; find that with shoal ps -a on \
     its node, and fetch the directory to which the link in pg_tblspc leads with shoal cp; then put those files in a \

@@ -43,7 +43,7 @@ fn the_errors_of_mariadb_are_recognized() {
         ("The table 'sessions' is full", LoggedError::FullTable),
         (
             "Index for table 'm' is corrupt; try to repair it",
-            LoggedError::DamagedData,
+            LoggedError::DamagedIndex,
         ),
         (
             "The MariaDB server is running with the --read-only option",
