@@ -283,6 +283,8 @@ impl Evidence {
         match activity {
             // Long polls look like a server that hangs.
             Activity::Waiting(..) if error == Some(LoggedError::WebServerLimit) => {}
+            // A backend is slow while it fills its memory, and more workers would only use more of it.
+            Activity::Waiting(..) if error == Some(LoggedError::HeapFull) => {}
             // A database ends these queries by itself, so its sessions would show nothing.
             Activity::Waiting(..) if matches!(error, Some(LoggedError::Deadlock | LoggedError::DatabaseLimit)) => {}
             Activity::Waiting(cause, fix) => leads.push((cause, fix)),
