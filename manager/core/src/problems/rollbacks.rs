@@ -233,6 +233,23 @@ pub(super) fn release_of_placement(tables: &Tables, service: &Service, now: Time
 /// Names the release that removed, added or rescheduled other services of the stack shortly before this one began
 /// to fail.
 pub(super) fn release_of_stack(tables: &Tables, service: &Service, since: Timestamp) -> Option<Suspicion> {
+    release_of_neighbours(tables, service, since, |revision, entry| {
+        change_of_neighbour(tables, revision, entry)
+    })
+}
+
+/// Like [`release_of_stack`], for a release that removed a service.
+pub(super) fn removal_from_stack(tables: &Tables, service: &Service, since: Timestamp) -> Option<Suspicion> {
+    release_of_neighbours(tables, service, since, |_, entry| removal_of_neighbour(tables, entry))
+}
+
+/// `describe` returns `None` for an entry that cannot cause the failure.
+fn release_of_neighbours(
+    tables: &Tables,
+    service: &Service,
+    since: Timestamp,
+    describe: impl Fn(&StackRevision, &RevisionEntry) -> Option<String>,
+) -> Option<Suspicion> {
     let mut revisions = tables.stack_revisions(service.spec.stack()?);
     revisions.retain(|revision| !matches!(revision.state, RevisionState::Reverting | RevisionState::Reverted));
     for (index, revision) in revisions.iter().enumerate().rev() {
@@ -250,7 +267,7 @@ pub(super) fn release_of_stack(tables: &Tables, service: &Service, since: Timest
         let entries = tables.entries_of(revision.id);
         let differences: Vec<String> = entries
             .iter()
-            .filter_map(|entry| change_of_neighbour(tables, revision, entry))
+            .filter_map(|entry| describe(revision, entry))
             .take(DEPENDENCIES_NAMED_MAX)
             .collect();
         if differences.is_empty() || was_failing_before(tables, service, at) {
@@ -337,7 +354,7 @@ fn change_of_neighbour(tables: &Tables, revision: &StackRevision, entry: &Revisi
     // Docker's client creates a stack's services one by one.
     let is_deploy = revision.origin != RevisionOrigin::Direct;
     match (&entry.before, &entry.after) {
-        (Some(spec), None) if !exists && !spec.mode.is_job() => Some(format!("removed {}", entry.name)),
+        (Some(_), None) => removal_of_neighbour(tables, entry),
         (None, Some(_)) if exists && is_deploy && !was_removed(tables, &revision.stack, &entry.name) => {
             Some(format!("added {}", entry.name))
         }
@@ -346,6 +363,12 @@ fn change_of_neighbour(tables: &Tables, revision: &StackRevision, entry: &Revisi
         }
         _ => None,
     }
+}
+
+fn removal_of_neighbour(tables: &Tables, entry: &RevisionEntry) -> Option<String> {
+    let was_server = !entry.before.as_ref()?.mode.is_job();
+    let is_removed = entry.after.is_none() && tables.service_named(&entry.name).is_none();
+    (was_server && is_removed).then(|| format!("removed {}", entry.name))
 }
 
 fn has_new_schedule(before: &ServiceSpec, after: &ServiceSpec) -> bool {

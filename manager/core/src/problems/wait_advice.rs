@@ -9,6 +9,7 @@ use super::check::{Check, sentence};
 use super::dependencies::Dependencies;
 use super::probes::FailingProbe;
 use super::rate_limits::for_one_client;
+use super::rollbacks::removal_from_stack;
 use super::task_fixes::{logs_command, restart_command, server_restart};
 use super::waits::{Link, Peer, chain, fails_alone, peer_at};
 use crate::alerts::{SERVER_IS_BUSY, SERVER_IS_IDLE};
@@ -71,7 +72,9 @@ pub(super) fn activity(
             let fix = format!("On {}, run `shoal unpause {container}`.", host(tables, last));
             Activity::Stuck(causes.join(" "), fix)
         }
-        (_, Some(fix)) if has_stale_address(tables, last) => Activity::Stuck(causes.join(" "), fix),
+        (_, Some(fix)) if has_stale_address(tables, last) => {
+            for_stale_address(check, last.service, causes.join(" "), fix)
+        }
         (_, Some(_)) if calls_itself(tables, last) => {
             causes.push("The service calls itself, and may have no free worker to answer that call.".to_owned());
             Activity::Waiting(causes.join(" "), for_own_call(last.service))
@@ -101,6 +104,19 @@ fn has_stale_address(tables: &Tables, link: &Link<'_>) -> bool {
         return false;
     };
     matches!(peer_at(tables, link.task, address.ip()), Peer::Gone)
+}
+
+/// If a release has removed the address's service, a restart finds no other address, and nginx then does not start.
+fn for_stale_address(check: &Check<'_>, client: &Service, cause: String, fix: String) -> Activity {
+    let Some(removal) = removal_from_stack(check.tables, client, check.now) else {
+        return Activity::Stuck(cause, fix);
+    };
+    let fix = format!(
+        "{} To keep that release, take the removed service's name out of the configuration of {}, and deploy it. Read \
+         on only if it did not use that service. {fix}",
+        removal.fix, client.spec.name
+    );
+    Activity::Stuck(format!("{cause} {}", removal.cause), fix)
 }
 
 fn calls_itself(tables: &Tables, link: &Link<'_>) -> bool {

@@ -217,6 +217,25 @@ fn an_address_that_no_task_has_is_the_only_cause_even_after_a_release() {
 }
 
 #[test]
+fn an_address_that_no_task_has_is_blamed_on_the_removal_of_a_service() {
+    let mut swarm = chain_of_services();
+    swarm.wait(1000);
+    let wait = PeerWait::Connection(address(&swarm, "shop_api", 8000));
+    let reference = "shop_api".to_owned();
+    swarm.send(ControlRequest::RemoveService { reference });
+    swarm.wait(30);
+    let problem = fail_with(
+        &mut swarm,
+        ProbeFault::Timeout,
+        &[("shop_web", TaskLoad::Idle, Some(wait))],
+    );
+    assert!(problem.cause.contains("where no task has it"), "{problem:?}");
+    assert!(problem.cause.contains("removed shop_api"), "{problem:?}");
+    let first_command = problem.fix.split('`').nth(1).unwrap();
+    assert!(first_command.starts_with("shoal stack rollback shop"), "{problem:?}");
+}
+
+#[test]
 fn a_wait_for_the_tasks_own_host_points_to_its_firewall() {
     let mut swarm = chain_of_services();
     let gateway = swarm.host.plane.tables().node(node()).unwrap().ingress_address.unwrap();
