@@ -148,7 +148,8 @@ pub(super) fn ambiguous_server(
     onset: Timestamp,
 ) -> Option<(String, String)> {
     for host in hosts(&service.spec) {
-        let mut namesakes = dependencies.external.clone();
+        let mut namesakes = needed_in_stack(tables, service, dependencies);
+        namesakes.extend(&dependencies.external);
         namesakes.retain(|other| resolves_to(tables, &service.spec, host, &other.spec));
         namesakes.sort_by_key(|other| other.meta.created_at);
         let has_changed = |other: &&Service| is_shortly_before(other.meta.updated_at, onset);
@@ -162,8 +163,8 @@ pub(super) fn ambiguous_server(
                  the wrong one."
             );
             let fix = format!(
-                "Use the full name of the right one, such as {older}, in the settings of {}. Or rename {newer} in its \
-                 Compose file, or take it off the shared network.",
+                "Use the full name of the right one, such as {older}, in the settings of {}. Or give {newer} another name \
+                 or alias in its Compose file, or take it off the shared network.",
                 service.spec.name
             );
             return Some((cause, fix));

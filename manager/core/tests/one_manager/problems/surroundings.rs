@@ -615,13 +615,17 @@ fn a_route_that_takes_the_path_of_a_probe_is_announced() {
 
 #[test]
 fn a_second_service_with_the_name_of_a_backend_is_named() {
-    let mut swarm = site_with(in_stack("data", "db", service("db", 1)), "pg");
-    swarm.wait(1000);
-    swarm.create(attached("pg", in_stack("stage", "db", service("db", 1))));
-    swarm.wait(10);
-    swarm.fail_routes(&[SITE]);
-    swarm.wait(100);
-    swarm.assert_outage("belongs to both data_db and the newer stage_db");
+    for (older_stack, newer_stack) in [("data", "stage"), ("shop", "shop")] {
+        let mut swarm = site_with(in_stack(older_stack, "db", service("db", 1)), "pg");
+        swarm.wait(1000);
+        swarm.create(attached("pg", in_stack(newer_stack, "copy", service("db", 1))));
+        swarm.wait(10);
+        swarm.fail_routes(&[SITE]);
+        swarm.wait(100);
+        swarm.assert_outage(&format!(
+            "belongs to both {older_stack}_db and the newer {newer_stack}_copy"
+        ));
+    }
 }
 
 #[test]
