@@ -154,12 +154,15 @@ pub(super) fn last_rollback_at(tables: &Tables, service: &Service) -> Option<Tim
         times.push(status.started_at);
     }
     for revision in tables.stack_revisions(service.spec.stack().unwrap_or_default()) {
-        let is_rollback = matches!(revision.origin, RevisionOrigin::Rollback(_)) && revision.failure.is_none();
-        if is_rollback && tables.entry_named(revision.id, &service.spec.name).is_some() {
+        if is_users_rollback(&revision) && tables.entry_named(revision.id, &service.spec.name).is_some() {
             times.push(revision.meta.created_at);
         }
     }
     times.into_iter().max()
+}
+
+pub(super) fn is_users_rollback(revision: &StackRevision) -> bool {
+    matches!(revision.origin, RevisionOrigin::Rollback(_)) && revision.failure.is_none()
 }
 
 /// Names a rollback after which the site began to fail, as when a second person has undone the first one's. The errors

@@ -23,8 +23,8 @@ use super::other_changes::{
 use super::probes::FailingProbe;
 use super::reverts::incomplete_revert;
 use super::rollbacks::{
-    Suspicion, change_elsewhere, last_release_at, last_rollback_at, release_before_errors, release_of_stack,
-    rollback_before_errors, was_repair,
+    Suspicion, change_elsewhere, is_users_rollback, last_release_at, last_rollback_at, release_before_errors,
+    release_of_stack, rollback_before_errors, was_repair,
 };
 use super::route_labels::set_option;
 use super::route_start::{Start, first_reported};
@@ -135,8 +135,9 @@ pub(super) fn likely_cause(
         if !lacks_server {
             leads.extend(unreachable_servers(check, service, dependencies, onset));
         }
+        let follows_rollback = fault.is_none() && !has_rollback && was_just_rolled_back(check, service, since);
         // The site's own release often is that of its neighbours too.
-        if fault.is_none() && !has_rollback && was_just_rolled_back(check, service, since) {
+        if follows_rollback {
             leads.push(after_rollback());
         } else if may_blame_change && !lacks_server && !has_rollback {
             leads.extend(change_nearby(tables, service, dependencies, since, onset));
@@ -144,7 +145,10 @@ pub(super) fn likely_cause(
         let mut evidence = Evidence::default();
         // The waits and the errors of a site whose server is absent add nothing.
         if !lacks_server {
-            evidence = Evidence::of(check, service, url, activity, fault, (!has_rollback).then_some(onset));
+            // A restore would set good data aside if the errors are outdated, or come from the wrong server.
+            let has_namesake = ambiguous_server(tables, service, dependencies, onset).is_some();
+            let may_restore = !(has_rollback || follows_rollback || awaits_correction || has_namesake);
+            evidence = Evidence::of(check, service, url, activity, fault, may_restore.then_some(onset));
         }
         // A release often moves its tasks too.
         if leads.is_empty() {
@@ -200,7 +204,7 @@ fn removed_server(tables: &Tables, site: &Service) -> Option<(String, String)> {
 }
 
 fn after_rollback() -> (String, String) {
-    let cause = "It has just been rolled back, and the error rate may still include earlier requests.";
+    let cause = "A release has just been rolled back, and the error rate may still include earlier requests.";
     let fix = format!("{NOTHING_NEEDED} Otherwise check what the undone release did to the data, as in a migration.");
     (cause.to_owned(), fix)
 }
@@ -500,9 +504,15 @@ fn was_just_corrected(
         .any(|at| at > record.meta.created_at && check.now.since(at) < report_lag)
 }
 
-/// Returns whether a user has rolled the service back after its errors began, so recently that the nodes still count them.
+/// Returns whether a user has rolled the service or its stack back after its errors began, so recently that the nodes
+/// still count them.
 fn was_just_rolled_back(check: &Check<'_>, service: &Service, since: Timestamp) -> bool {
-    last_rollback_at(check.tables, service).is_some_and(|at| at > since && check.now.since(at) < ERROR_RATE_LINGERS)
+    let tables = check.tables;
+    let mut revisions = tables.stack_revisions(service.spec.stack().unwrap_or_default());
+    revisions.retain(|revision| is_users_rollback(revision));
+    let of_stack = revisions.last().map(|revision| revision.meta.created_at);
+    let latest = last_rollback_at(tables, service).max(of_stack);
+    latest.is_some_and(|at| at > since && check.now.since(at) < ERROR_RATE_LINGERS)
 }
 
 /// Returns whether no release is to blame. If the route fails anew, it has worked since the last one, because a later

@@ -52,7 +52,7 @@ impl LoggedCause {
 }
 
 /// `servers` are services of the site's own stack, whose viewers may learn their state. `onset` is when the site began
-/// to fail. It is `None` if a release is blamed, whose rollback costs less than a restore.
+/// to fail. It is `None` if no restore may be advised, as when a release is blamed, whose rollback costs less.
 pub(super) fn logged_cause(
     check: &Check<'_>,
     site: &Service,
