@@ -1,12 +1,12 @@
 //! Reports a route on which pages that have worked, or the site's own scripts, give status 404. A probe sees only its
 //! own path, and the error rate ignores that status, which scanners cause all the time.
 
-use shoal_proto::model::{Route, Rule, Service, Severity, Timestamp};
+use shoal_proto::model::{ProbeFault, Route, Rule, Service, Severity, Timestamp};
 use shoal_syntax::label::ROUTE;
 
 use super::check::Check;
 use super::dependencies::{Dependencies, route_suspects};
-use super::error_rates::has_warning;
+use super::error_rates::{equivalent_fault, has_warning, mean_error_percent};
 use super::other_changes::{change_before, replaced_container};
 use super::rate_limits::highest_share;
 use super::rollbacks::{release_before_errors, undo_creation};
@@ -17,12 +17,25 @@ use crate::limits::{ERROR_RATE_LINGERS, ROUTE_DOWN_PERCENT, ROUTE_ESCALATION_PER
 use crate::names::{node_name, utc};
 use crate::store::Tables;
 
+/// Returns whether pages are lost, and the route's errors are only the 404s of its forms, which are lost with them.
+pub(super) fn includes_errors(check: &mut Check<'_>, url: &str) -> bool {
+    has_lost_forms(check, url) && highest_share(check, url, |report| &report.routes_with_lost_pages).is_some()
+}
+
+fn has_lost_forms(check: &Check<'_>, url: &str) -> bool {
+    equivalent_fault(check, url) == Some(ProbeFault::Status(NOT_FOUND))
+}
+
 /// `has_probe` says that a probe of the route succeeds.
 pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_probe: bool) {
     let tables = check.tables;
-    let Some((percent, node)) = highest_share(check, url, |report| &report.routes_with_lost_pages) else {
+    let Some((mut percent, node)) = highest_share(check, url, |report| &report.routes_with_lost_pages) else {
         return;
     };
+    if has_lost_forms(check, url) {
+        let of_forms = u8::try_from(mean_error_percent(check, url)).unwrap_or(u8::MAX);
+        percent = percent.saturating_add(of_forms).min(100);
+    }
     let mut cause = format!(
         "At the proxy on {}, {percent}% of the requests get status 404 for a page or a file that worked earlier, \
          or for a script that the site's pages load.",

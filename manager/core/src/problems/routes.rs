@@ -71,14 +71,10 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
         return;
     };
     check.subject = Some(route_subject(service, url));
-    let mut error_rate = highest_error_rate(check, url);
     let mut probe = probes::failing(check, service, url);
+    let error_rate = current_error_rate(check, service, url, probe.as_ref());
     // No probe is sent to a service without tasks, so the leader finds those outages itself.
     let is_watched = is_watched(tables, service, url);
-    if probe.is_none() && error_rate.is_some_and(|rate| is_outdated(check, service, url, rate)) {
-        check.depends_on_time = true;
-        error_rate = None;
-    }
     let sign_in_outage = without_sign_in(tables, service, url);
     let has_own_cause = without_tasks(service).is_some();
     let lacks_sign_in = sign_in_outage.is_some() && !has_own_cause;
@@ -165,6 +161,24 @@ fn check_errors(check: &mut Check<'_>, host: &str, url: &str) {
     } else if extent == Extent::Half {
         finding.problem.severity = Severity::Critical;
     }
+}
+
+/// Returns the highest error rate, unless it is outdated or the rule for lost pages counts its errors.
+fn current_error_rate(
+    check: &mut Check<'_>,
+    service: &Service,
+    url: &str,
+    probe: Option<&FailingProbe>,
+) -> Option<ErrorRate> {
+    let rate = highest_error_rate(check, url)?;
+    if probe.is_none() && is_outdated(check, service, url, rate) {
+        check.depends_on_time = true;
+        return None;
+    }
+    if !rate.is_down && lost_pages::includes_errors(check, url) {
+        return None;
+    }
+    Some(rate)
 }
 
 /// Returns the last resort if only the task on one node is known to fail. Each sentence begins with a space.

@@ -1,6 +1,6 @@
 //! A route on which pages that have worked give status 404.
 
-use shoal_proto::model::{FailingRoute, FailureSummary, HealthReport, ServiceSpec, Severity};
+use shoal_proto::model::{FailingRoute, FailureKind, FailureSummary, HealthReport, ServiceSpec, Severity};
 
 use super::causes::expect;
 use super::{OTHER_SITE, SITE, Swarm, in_stack, service, with_routes};
@@ -55,6 +55,32 @@ fn a_share_near_half_gives_no_second_message() {
         swarm.wait(330);
         assert_eq!(swarm.announced()[0].problem.severity, severity, "{percent}");
     }
+}
+
+#[test]
+fn the_404s_of_a_form_add_to_those_of_the_pages() {
+    let mut swarm = running();
+    swarm.release(site("web:2"), false);
+    swarm.wait(60);
+    let form = FailingRoute {
+        service: "shop_web".to_owned(),
+        url: SITE.to_owned(),
+        error_percent: 20,
+        is_down: false,
+        is_ongoing: true,
+        connect_fault: None,
+        failures: FailureSummary {
+            kinds: [FailureKind::Status(404)].into(),
+            ..FailureSummary::default()
+        },
+    };
+    swarm.report(HealthReport {
+        failing_routes: vec![form],
+        routes_with_lost_pages: vec![(SITE.to_owned(), 40)],
+        ..HealthReport::default()
+    });
+    expect(&mut swarm, "60% of the requests", "shoal stack rollback shop 1");
+    assert_eq!(swarm.announced()[0].problem.severity, Severity::Critical);
 }
 
 #[test]
