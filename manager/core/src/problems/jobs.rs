@@ -115,6 +115,16 @@ pub(super) fn has_completed_task(tables: &Tables, job: &Service) -> bool {
     tasks.any(|task| task.status.state == TaskState::Complete && *task.spec == job.spec.task)
 }
 
+/// Returns whether the service is a job, and has a successful task that began after the release of another service.
+pub(super) fn has_succeeded_since(tables: &Tables, service: &Service, release: &rollbacks::Suspicion) -> bool {
+    let Some(rolled_out_at) = release.rolled_out_at else {
+        return false;
+    };
+    let mut tasks = tables.service_tasks(service.id);
+    service.spec.mode.is_job()
+        && tasks.any(|task| task.status.state == TaskState::Complete && task.meta.created_at > rolled_out_at)
+}
+
 /// Returns whether the job's open problem has not blamed this release. The run that succeeded after it may since have
 /// left the history.
 pub(super) fn was_cleared(tables: &Tables, job: &Service, release: &rollbacks::Suspicion) -> bool {

@@ -83,11 +83,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
         .is_some_and(|task| task.status.state == TaskState::Rejected && !task.status.error.contains("pre_start"));
     let mut dependencies = Dependencies::default();
     if is_failing && !has_run_nothing && !slots.last_failed().is_some_and(lacks_command) {
-        dependencies = Dependencies::of(check, service);
-        // Of two routed services, either may need the other.
-        dependencies
-            .neighbours
-            .retain(|other| tables.route_spec(other.id).is_none());
+        dependencies = dependencies_of_tasks(check, service);
     }
     let availability = AvailabilityRules {
         service,
@@ -144,6 +140,19 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
     let oom_problem = has_kills.then_some(Key::new(Subject::Service(id), AVAILABILITY));
     target.check_limits(check, &reports, oom_problem);
     check_survival(check, service);
+}
+
+/// Returns the services that may be behind the failure of this one's tasks. Of two routed services, either may need the
+/// other, so a site counts only for a job or a worker whose settings name it.
+fn dependencies_of_tasks<'a>(check: &mut Check<'a>, service: &Service) -> Dependencies<'a> {
+    let tables = check.tables;
+    let is_site = |service: &Service| tables.route_spec(service.id).is_some();
+    let is_called = |other: &Service| !is_site(service) && names_host(&service.spec, &other.spec);
+    let mut dependencies = Dependencies::of(check, service);
+    dependencies
+        .neighbours
+        .retain(|other| !is_site(other) || is_called(other));
+    dependencies
 }
 
 /// Returns the health reports of the nodes that run or have run the service's tasks.
@@ -426,7 +435,9 @@ impl AvailabilityRules<'_> {
         }
         let since = self.slots.failed.iter().map(|task| task.status.timestamp).min()?;
         for other in self.dependencies.servers_of(service) {
-            if let Some(mut suspicion) = rollbacks::release_before_errors(tables, other, since) {
+            if let Some(mut suspicion) = rollbacks::release_before_errors(tables, other, since)
+                && !jobs::has_succeeded_since(tables, service, &suspicion)
+            {
                 suspicion.cause = format!(
                     "It may need {}, which has changed. {}",
                     other.spec.name, suspicion.cause

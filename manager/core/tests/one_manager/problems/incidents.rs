@@ -11,7 +11,7 @@ use shoal_proto::model::{
     ActorKind, AlertChannelSpec, AlertRequest, ControlRequest, FailingRoute, FailureSummary, HealthReport, HostPause,
     Id, Mount, MountKind, NodePressure, PathFaults, ProbeFault, ProbeFinding, ProblemRecord, Release, ReleasePolicy,
     ReleaseTarget, RestartCondition, RevisionId, Rule, Sensitive, ServiceMode, ServiceSpec, Severity, SilenceScope,
-    StackSpecs, TaskReport, TaskState, TaskStatus, VolumeReport, Workload, container_id, short_container_id,
+    StackSpecs, TaskReport, TaskState, TaskStatus, Timestamp, VolumeReport, Workload, container_id, short_container_id,
 };
 
 use super::advice::{edit_web, probed};
@@ -107,6 +107,33 @@ fn runs_without_gaps_are_reported_with_a_history_of_one() {
     swarm.create(labelled("schedule.history", "1", spec));
     swarm.wait(300);
     assert_eq!(swarm.recorded(), [(Rule::JobFailed, true)]);
+}
+
+#[test]
+fn a_failed_run_is_blamed_on_the_release_of_the_site_that_it_calls() {
+    let site = |image: &str| with_routes(&[SITE], in_stack("shop", "web", service(image, 1)));
+    let mut swarm = Swarm::new();
+    let into_hour = swarm.host.now.since(Timestamp::default()).as_secs() % 3600;
+    swarm.wait(3601 - into_hour);
+    swarm.release(site("web:1"), false);
+    let mut invoices = in_stack("shop", "invoices", job("crash"));
+    invoices
+        .labels
+        .insert("shoal.schedule".to_owned(), "@hourly".to_owned());
+    invoices.task.container.args = vec!["curl".to_owned(), "http://web:8000/invoices".to_owned()];
+    invoices.task.restart.condition = RestartCondition::None;
+    swarm.release(invoices, false);
+    swarm.wait(3500);
+    assert_eq!(swarm.announced(), []);
+    swarm.release(site("web:2"), false);
+    swarm.wait(200);
+    let records = swarm.announced();
+    assert_eq!(records.len(), 1, "{records:#?}");
+    let problem = &records[0].problem;
+    assert!(
+        problem.cause.contains("It may need shop_web, which has changed"),
+        "{problem:?}"
+    );
 }
 
 #[test]
