@@ -39,6 +39,6 @@ pub(super) async fn warn(client: &Client, stack: &str, changed: &BTreeSet<String
 
 fn warn_of(service: &str, title: &str) {
     note(&escape::line(&format!(
-        "WARNING: {service} is unchanged, and still has a problem: {title}; see `shoal explain {service}`"
+        "WARNING: {service} is unchanged, but has a problem: {title}; see `shoal explain {service}`"
     )));
 }

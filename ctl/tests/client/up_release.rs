@@ -214,8 +214,8 @@ fn a_stack_that_is_up_to_date_names_its_failing_services() {
     assert_eq!(
         warnings,
         [
-            "WARNING: shop_web is unchanged, and still has a problem: It keeps exiting; see `shoal explain shop_web`",
-            "WARNING: shop_site is unchanged, and still has a problem: Requests fail; see `shoal explain shop_site`"
+            "WARNING: shop_web is unchanged, but has a problem: It keeps exiting; see `shoal explain shop_web`",
+            "WARNING: shop_site is unchanged, but has a problem: Requests fail; see `shoal explain shop_site`"
         ]
     );
 }
