@@ -217,8 +217,12 @@ impl Progress {
             self.awaited_run = None;
             return None;
         }
-        if run == job.job_iteration || tasks_of(run).any(|task| task.status.state <= TaskState::Running) {
+        if run == job.job_iteration {
             return None;
+        }
+        // If runs may overlap, the result of a later one says nothing about the forced one.
+        if tasks_of(run).any(|task| task.status.state <= TaskState::Running) {
+            return (self.goal == Goal::ForcedUpdate).then_some(Verdict::Wait);
         }
         if self.goal == Goal::ForcedUpdate
             && let Some(reason) = run_failure(&poll.service, &Vec::from_iter(tasks_of(run)))

@@ -403,6 +403,11 @@ fn a_forced_run_is_judged_although_the_next_one_follows_at_once() {
     assert!(matches!(verdict_after(TaskState::Failed), Verdict::Failed { .. }));
     assert!(matches!(verdict_after(TaskState::Shutdown), Verdict::Failed { .. }));
 
+    let mut overlapping = Progress::new(Goal::ForcedUpdate);
+    overlapping.observe(seconds(0), &poll_with(&[TaskState::Running]));
+    let later_success = poll_with(&[TaskState::Running, TaskState::Complete]);
+    assert_eq!(overlapping.observe(seconds(1), &later_success).1, Verdict::Wait);
+
     let mut pair = service(0);
     pair.spec.mode = ServiceMode {
         replicated_job: Some(ReplicatedJob {
