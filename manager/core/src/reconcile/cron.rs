@@ -187,17 +187,15 @@ impl CronContext<'_> {
     }
 }
 
-/// Drops the oldest finished runs until at most `count` remain.
+/// Keeps only the `count` finished runs that ended last. If runs overlap, those need not be the ones that began last.
 fn keep_finished(runs: &mut Vec<JobRun>, count: usize) {
-    let finished_count = runs.iter().filter(|run| run.end.is_some()).count();
-    let mut excess = finished_count.saturating_sub(count);
-    runs.retain(|run| {
-        let expired = run.end.is_some() && excess > 0;
-        if expired {
-            excess -= 1;
-        }
-        !expired
-    });
+    let mut finished: Vec<_> = runs
+        .iter()
+        .filter_map(|run| Some((run.end?.at, run.iteration)))
+        .collect();
+    finished.sort_unstable();
+    finished.truncate(finished.len().saturating_sub(count));
+    runs.retain(|run| finished.iter().all(|(_, expired)| *expired != run.iteration));
 }
 
 #[cfg(test)]
@@ -252,6 +250,22 @@ mod tests {
                 assert_eq!(catch_up(concurrency, now), [now], "{concurrency}, {missed} missed");
             }
         }
+    }
+
+    #[test]
+    fn the_history_keeps_the_run_that_ended_last() {
+        let run = |iteration: u64, start: usize, end: Option<usize>| JobRun {
+            iteration: Version(iteration),
+            due: minute(start),
+            started_at: minute(start),
+            end: end.map(|end| RunEnd {
+                at: minute(end),
+                outcome: RunOutcome::Failed,
+            }),
+        };
+        let mut runs = vec![run(1, 1, Some(4)), run(2, 2, Some(3)), run(3, 3, None)];
+        keep_finished(&mut runs, 1);
+        assert_eq!(runs, [run(1, 1, Some(4)), run(3, 3, None)]);
     }
 
     #[test]
