@@ -83,7 +83,7 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
         .is_some_and(|task| task.status.state == TaskState::Rejected && !task.status.error.contains("pre_start"));
     let mut dependencies = Dependencies::default();
     if is_failing && !has_run_nothing && !slots.last_failed().is_some_and(lacks_command) {
-        dependencies = dependencies_of_tasks(check, service);
+        dependencies = dependencies_of_tasks(check, service, slots.last_failed());
     }
     let availability = AvailabilityRules {
         service,
@@ -143,16 +143,36 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
 }
 
 /// Returns the services that may be behind the failure of this one's tasks. Of two routed services, either may need the
-/// other, so a site counts only for a job or a worker whose settings name it.
-fn dependencies_of_tasks<'a>(check: &mut Check<'a>, service: &Service) -> Dependencies<'a> {
+/// other, so a site counts only for a job or a worker whose settings name it, and whose error may come from a call.
+fn dependencies_of_tasks<'a>(check: &mut Check<'a>, service: &Service, failed: Option<&Task>) -> Dependencies<'a> {
     let tables = check.tables;
     let is_site = |service: &Service| tables.route_spec(service.id).is_some();
-    let is_called = |other: &Service| !is_site(service) && names_host(&service.spec, &other.spec);
+    let may_need_site = !is_site(service) && failed.and_then(last_logged_error).is_none_or(may_come_from_call);
+    let is_called = |other: &Service| may_need_site && names_host(&service.spec, &other.spec);
     let mut dependencies = Dependencies::of(check, service);
     dependencies
         .neighbours
         .retain(|other| !is_site(other) || is_called(other));
     dependencies
+}
+
+fn may_come_from_call(error: LoggedError) -> bool {
+    matches!(
+        error,
+        LoggedError::ApiKey
+            | LoggedError::ApiForbidden
+            | LoggedError::ApiQuota
+            | LoggedError::ApiFailure
+            | LoggedError::ApiRefusal
+            | LoggedError::UnfollowedRedirect
+            | LoggedError::CallFailed
+            | LoggedError::NameLookup
+            | LoggedError::ConnectionRefused
+            | LoggedError::ConnectionReset
+            | LoggedError::Unreachable
+            | LoggedError::ReadTimeout
+            | LoggedError::ParseError
+    )
 }
 
 /// Returns the health reports of the nodes that run or have run the service's tasks.

@@ -111,12 +111,19 @@ fn runs_without_gaps_are_reported_with_a_history_of_one() {
 
 #[test]
 fn a_failed_run_is_blamed_on_the_release_of_the_site_that_it_calls() {
+    let suspicion = "It may need shop_web, which has changed";
+    assert!(cause_after_release_of_site("crash").contains(suspicion));
+    assert!(!cause_after_release_of_site("logs-and-finds-damage").contains(suspicion));
+}
+
+/// Releases a site shortly before the first run of a job that calls it, and that has this image.
+fn cause_after_release_of_site(image: &str) -> String {
     let site = |image: &str| with_routes(&[SITE], in_stack("shop", "web", service(image, 1)));
     let mut swarm = Swarm::new();
     let into_hour = swarm.host.now.since(Timestamp::default()).as_secs() % 3600;
     swarm.wait(3601 - into_hour);
     swarm.release(site("web:1"), false);
-    let mut invoices = in_stack("shop", "invoices", job("crash"));
+    let mut invoices = in_stack("shop", "invoices", job(image));
     invoices
         .labels
         .insert("shoal.schedule".to_owned(), "@hourly".to_owned());
@@ -129,11 +136,7 @@ fn a_failed_run_is_blamed_on_the_release_of_the_site_that_it_calls() {
     swarm.wait(200);
     let records = swarm.announced();
     assert_eq!(records.len(), 1, "{records:#?}");
-    let problem = &records[0].problem;
-    assert!(
-        problem.cause.contains("It may need shop_web, which has changed"),
-        "{problem:?}"
-    );
+    records[0].problem.cause.clone()
 }
 
 #[test]
