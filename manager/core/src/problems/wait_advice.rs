@@ -111,10 +111,12 @@ fn for_stale_address(check: &Check<'_>, client: &Service, cause: String, fix: St
     let Some(removal) = removal_from_stack(check.tables, client, check.now) else {
         return Activity::Stuck(cause, fix);
     };
+    let name = &client.spec.name;
     let fix = format!(
-        "{} To keep that release, take the removed service's name out of the configuration of {}, and deploy it. Read \
-         on only if it did not use that service. {fix}",
-        removal.fix, client.spec.name
+        "{} The service gets a new address, so then run {}. To keep the release instead, take the removed service's \
+         name out of the configuration of {name}, and deploy it. Read on only if it did not use that service. {fix}",
+        removal.fix,
+        restart_command(name)
     );
     Activity::Stuck(format!("{cause} {}", removal.cause), fix)
 }

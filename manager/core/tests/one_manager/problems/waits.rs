@@ -233,6 +233,8 @@ fn an_address_that_no_task_has_is_blamed_on_the_removal_of_a_service() {
     assert!(problem.cause.contains("removed shop_api"), "{problem:?}");
     let first_command = problem.fix.split('`').nth(1).unwrap();
     assert!(first_command.starts_with("shoal stack rollback shop"), "{problem:?}");
+    let restart = "so then run `shoal service update --force shop_web`";
+    assert!(problem.fix.contains(restart), "{problem:?}");
 }
 
 #[test]
