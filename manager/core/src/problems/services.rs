@@ -10,8 +10,8 @@
 use std::collections::BTreeSet;
 
 use shoal_proto::model::{
-    HealthReport, LoggedError, Node, NodeId, Problem, RevisionState, Rule, Service, ServiceId, ServiceMode, Severity,
-    Stage, Task, TaskReason, TaskState, Timestamp, UpdateState, Workload,
+    HealthReport, LoggedError, Node, NodeId, Problem, RestartCondition, RevisionState, Rule, Service, ServiceId,
+    ServiceMode, Severity, Stage, Task, TaskReason, TaskState, Timestamp, UpdateState, Workload,
 };
 use shoal_syntax::human::counted;
 
@@ -574,7 +574,11 @@ impl AvailabilityRules<'_> {
     fn report_quit(&self, check: &mut Check<'_>) {
         let name = self.name;
         let title = format!("A task of service {name} has exited and is not restarted");
-        let cause = "It exited with code 0 after a long run, and its restart condition is on-failure.";
+        let cause = if self.service.spec.task.restart.condition == RestartCondition::None {
+            "It exited with code 0, and the service's last update changed its restart condition from any to none."
+        } else {
+            "It exited with code 0 after a long run, and its restart condition is on-failure."
+        };
         let fix = format!(
             "If it should keep running, run `shoal service update --restart-condition any --force {name}`, and make \
              that change in its Compose file too. If it is meant to end, make it a job."

@@ -3,6 +3,7 @@
 //! It reads only the stored tasks, so a new leader reaches the same result.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use shoal_proto::model::{RestartCondition, Service, Task, TaskReason, TaskState, Timestamp};
 use shoal_syntax::human::counted;
@@ -42,7 +43,7 @@ pub(super) struct Slots<'a> {
     pub(super) unready: usize,
     /// How many slots have a task that has exited with 0 and is not replaced.
     pub(super) completed: usize,
-    /// One of those tasks had run for long, and would have been replaced after a failure.
+    /// One of those tasks seems meant to keep running.
     pub(super) has_quit: bool,
     /// Some slot runs a task that is not merely between two crashes.
     pub(super) has_steady_task: bool,
@@ -154,7 +155,7 @@ impl<'a> Slots<'a> {
         let should_run = is_live(task) || has_ended_for_good;
         let has_completed = task.status.state == TaskState::Complete && !has_failed(task);
         self.completed += usize::from(has_completed);
-        self.has_quit |= has_completed && was_long_running(task);
+        self.has_quit |= has_completed && (was_long_running(task) || has_lost_restarts(service, task));
         if !should_run || has_completed {
             return;
         }
@@ -192,12 +193,25 @@ impl<'a> Slots<'a> {
 
 /// Tells a server from a migration that is retried until it succeeds, which has the same restart condition.
 fn was_long_running(task: &Task) -> bool {
-    let run_time = task
-        .status
-        .running_since()
-        .map(|since| task.status.timestamp.since(since));
     let is_retried = task.spec.restart.condition == RestartCondition::OnFailure;
-    is_retried && task.job_iteration.is_none() && run_time.is_some_and(|time| time >= LONG_RUN)
+    is_retried && task.job_iteration.is_none() && run_time(task) >= LONG_RUN
+}
+
+/// Returns whether the last update has turned off the restarts of a program that runs steadily. For one that ends at
+/// once, that update is the repair.
+fn has_lost_restarts(service: &Service, task: &Task) -> bool {
+    let previous = service.previous_spec.as_deref();
+    let was_restarted = previous.is_some_and(|spec| spec.task.restart.condition == RestartCondition::Any);
+    let is_turned_off = task.spec.restart.condition == RestartCondition::None;
+    was_restarted && is_turned_off && task.job_iteration.is_none() && run_time(task) >= BACKOFF_RESET_AFTER
+}
+
+/// Returns how long a task that has ended had run.
+fn run_time(task: &Task) -> Duration {
+    let status = &task.status;
+    status
+        .running_since()
+        .map_or(Duration::ZERO, |since| status.timestamp.since(since))
 }
 
 /// Returns the loss of the node for whose volume report the task waits. Only the task's error stores which that is.

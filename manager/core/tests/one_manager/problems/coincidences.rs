@@ -364,6 +364,26 @@ fn the_error_rate_that_a_removed_node_leaves_gets_no_message() {
 }
 
 #[test]
+fn a_worker_that_exits_after_its_restarts_were_turned_off_is_announced() {
+    for (seconds, messages) in [(20, 0), (200, 1)] {
+        let mut swarm = Swarm::new();
+        swarm.create(on_manager(service("worker", 1)));
+        swarm.wait(30);
+        super::advice::edit_web(&mut swarm, |spec| spec.task.restart.condition = RestartCondition::None);
+        swarm.wait(seconds);
+        let task = super::waits::task(&swarm, "web").id;
+        let status = TaskStatus::new(TaskState::Complete, "", swarm.host.now);
+        swarm.host.input(Input::Reports {
+            node: node(),
+            session: SESSION,
+            reports: vec![TaskReport { task, status }],
+        });
+        swarm.wait(100);
+        assert_eq!(swarm.announced().len(), messages, "{:#?}", swarm.announced());
+    }
+}
+
+#[test]
 fn a_server_that_exits_with_0_is_announced_and_a_migration_is_not() {
     for (seconds, messages) in [(100, 0), (1900, 1)] {
         let mut swarm = Swarm::new();
