@@ -9,7 +9,9 @@ use shoal_syntax::colors::without_colors;
 
 use super::message::{shorten, without_controls};
 use super::passwords::without_passwords;
-use crate::limits::{EXCERPT_LEAD, EXCERPT_LINE_BYTES, EXCERPT_LINES, EXCERPT_LINES_READ, EXCERPT_LONG_LINE};
+use crate::limits::{
+    EXCERPT_FRAMES, EXCERPT_LEAD, EXCERPT_LINE_BYTES, EXCERPT_LINES, EXCERPT_LINES_READ, EXCERPT_LONG_LINE,
+};
 use crate::names::task_name;
 use crate::predicates::{has_failed, is_live};
 use crate::store::Tables;
@@ -65,6 +67,8 @@ pub struct Excerpt {
     lines: Vec<String>,
     /// The last line was a frame of a Python library, which its source line follows.
     follows_library_frame: bool,
+    /// How many of the last lines were frames of Java or Node.js in the program's own code.
+    frames_in_a_row: usize,
 }
 
 /// The end of a task's log.
@@ -110,6 +114,15 @@ impl Excerpt {
         self.follows_library_frame = line.starts_with("File \"") && line.contains("/lib/python");
         let is_in_library = self.follows_library_frame || is_library_source || is_library_frame(&line);
         if is_filler || is_in_library || is_crash_noise(&text) || is_successful_request(&text) {
+            return;
+        }
+        // These traces begin with the failing line, which its callers must not displace.
+        self.frames_in_a_row = if line.starts_with("at ") {
+            self.frames_in_a_row + 1
+        } else {
+            0
+        };
+        if self.frames_in_a_row > EXCERPT_FRAMES {
             return;
         }
         self.lines
@@ -197,7 +210,8 @@ fn status_word(line: &str) -> Option<&str> {
 
 /// Returns whether a line of a stack trace of Node.js, Ruby or PHP lies outside the program's own code.
 fn is_library_frame(line: &str) -> bool {
-    let is_of_node = line.starts_with("at ") && (line.contains("node:") || line.contains("/node_modules/"));
+    let is_built_in = line.contains("node:") || line.ends_with("(<anonymous>)");
+    let is_of_node = line.starts_with("at ") && (is_built_in || line.contains("/node_modules/"));
     // Ruby appends an uncaught error's message to its first frame.
     let is_ruby_frame = line.contains(":in ") && line.ends_with('\'') && !line.contains("': ");
     let is_of_ruby = is_ruby_frame && (line.contains("/gems/") || line.contains("/lib/ruby/"));

@@ -82,6 +82,9 @@ pub(crate) const OUTAGE_STAGGER: Duration = Duration::from_secs(1);
 /// The log lines that a message quotes. An error is often followed by the access log's line for its request.
 pub(crate) const EXCERPT_LINES: usize = 5;
 
+/// The innermost frames that are quoted of a trace of Java or Node.js. They leave room for its error and its request.
+pub(crate) const EXCERPT_FRAMES: usize = 3;
+
 /// The log lines among which those are chosen. Probes and health checks add a few lines a second during a release,
 /// and one traceback can have 50.
 pub(crate) const EXCERPT_LINES_READ: u64 = 200;

@@ -315,6 +315,25 @@ fn a_traceback_s_frames_do_not_displace_its_errors() {
 }
 
 #[test]
+fn the_callers_do_not_displace_the_failing_line_of_node_js() {
+    let mut excerpt = Excerpt::default();
+    let lines = [
+        "TypeError: Cannot read properties of undefined",
+        "at /app/app.js:8:104",
+        "at Array.map (<anonymous>)",
+        "at readPrices (/app/app.js:8:77)",
+        "at countItems (/app/app.js:10:32)",
+        "at handle (/app/app.js:16:75)",
+        "at Server.<anonymous> (/app/app.js:29:28)",
+        "GET / 500",
+    ];
+    for line in lines.iter().chain(&lines) {
+        excerpt.push(line);
+    }
+    assert_eq!(excerpt.lines(), [0, 1, 3, 4, 7].map(|index| lines[index]));
+}
+
+#[test]
 fn successful_requests_and_underlines_are_not_quoted() {
     let mut excerpt = Excerpt::default();
     let kept = ["KeyError: 'id'", r#"10.0.0.2 - - "GET /cart HTTP/1.1" 500 -"#];
