@@ -23,6 +23,9 @@ use crate::store::Tables;
 use crate::volumes::backed_up::{BackedUpSlot, backup_records_of, check_node, is_up};
 use crate::volumes::records::home_name;
 
+/// Part of the description of a late backup that has a command. The alert's advice recognizes it.
+pub(crate) const COMMAND_MAY_WAIT: &str = "may wait for something, such as a lock";
+
 /// The outcome of work that `shoal backup cancel` has ended.
 pub(super) const CANCELLED: &str = "cancelled";
 
@@ -244,7 +247,7 @@ fn late_backup(settings: &BackupSettings, record: &BackupRecord, now: Timestamp)
     let mut text = format!("the backup that was due at {} is late", utc(due));
     if let Some(since) = running_since {
         let suspect = if settings.command.is_some() {
-            format!("its {BACKUP_COMMAND} may wait for something, such as a lock, or its storage is slow")
+            format!("its {BACKUP_COMMAND} {COMMAND_MAY_WAIT}, or its storage is slow")
         } else {
             "its storage may be slow".to_owned()
         };

@@ -8,6 +8,7 @@ use super::error_remedies::remedy_in;
 use super::intact_copies;
 use super::task_fixes::SEE_USER_COMMANDS;
 use crate::backups::risk::retention_refusal;
+use crate::backups::view::COMMAND_MAY_WAIT;
 
 pub(super) const SEE_STATUS: &str = "Run `shoal backup status` to see the cause and the age of each copy.";
 
@@ -138,6 +139,8 @@ pub(super) fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: b
         (restore, "To keep the present data instead,")
     } else if failure == Some(BackupFailure::Storage) && record.backup.is_none() && cause.contains("no space left") {
         (FREE_NEW_LOCATION.to_owned(), "Then")
+    } else if cause.contains(COMMAND_MAY_WAIT) {
+        (for_waiting_command(record), "Then")
     } else if let Some(remedy) = remedy_in(cause) {
         (remedy, "Then")
     } else if has_succeeded {
@@ -159,6 +162,16 @@ pub(super) fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: b
         (SEE_STATUS.to_owned(), "Remove the cause, then")
     };
     first_step + &repetition_advice(record, next)
+}
+
+/// A cancelled backup's command keeps running, and the next backup waits for it.
+fn for_waiting_command(record: &BackupRecord) -> String {
+    format!(
+        "If the command is a dump, a forgotten transaction may hold a lock: find its session in pg_stat_activity or with \
+         SHOW PROCESSLIST, and end it with pg_terminate_backend or KILL. The backup then continues by itself. If the \
+         storage hangs instead, repair it, and run `shoal backup cancel {}`, which does not end the command.",
+        record.subject()
+    )
 }
 
 fn for_failed_command(record: &BackupRecord) -> String {

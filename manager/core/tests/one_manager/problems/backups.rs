@@ -589,7 +589,8 @@ fn a_backup_that_hangs_names_its_command() {
     swarm.wait(900);
     swarm.assert_outage("shoal.backup.command may wait");
     let fix = &swarm.announced()[0].problem.fix;
-    assert!(fix.contains("shoal backup cancel web.1"), "{fix}");
+    assert!(fix.starts_with("If the command is a dump"), "{fix}");
+    assert!(fix.contains("`shoal backup cancel web.1`"), "{fix}");
 }
 
 #[test]
