@@ -473,6 +473,10 @@ fn for_file_permission(spec: &ServiceSpec) -> String {
     let mut advice = "correct the owner or the mode of the file that the log names, with chown or chmod on its node; \
                       each directory above it needs the x bit too, which namei -l shows"
         .to_owned();
+    if !spec.task.container.mounts.is_empty() {
+        advice += "; if it is a program in a mount, and findmnt -T shows noexec for it there, remount that with exec, \
+                   correct /etc/fstab, and replace the task";
+    }
     let renamed = renamed_host_paths(spec);
     if !renamed.is_empty() {
         advice += &format!("; on that node, {}", name_list(renamed));
@@ -742,6 +746,7 @@ mod tests {
         spec.task.container.user = Some("1000:1000".to_owned());
         let advice = remedy(&spec, 1, LoggedError::FilePermission);
         assert!(advice.contains("/data is /srv/books"), "{advice}");
+        assert!(advice.contains("noexec"), "{advice}");
         assert!(advice.contains("writes to /srv/books"), "{advice}");
         assert!(advice.ends_with("chown -R with 1000:1000 on it"), "{advice}");
     }
