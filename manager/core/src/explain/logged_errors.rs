@@ -179,8 +179,9 @@ const FOR_VALUE_TOO_LARGE: &str = "if the value is valid, widen its column with 
     otherwise correct the value or the code that sends it";
 const FOR_REQUEST_RATE: &str = "these limits see only the address of Shoal's proxy, so all visitors share them; take \
     the visitor's with set_real_ip_from and real_ip_header X-Forwarded-For, or raise the limit";
-const FOR_FAILED_CALL: &str = "read why it fails, and find the server that the failing page calls; if its answer is \
-    invalid or incomplete, have its owner repair it, or the proxy in front of it";
+const FOR_FAILED_CALL: &str = "read why it fails, and find the server that it calls; if the call times out, check that \
+    server's address, its ports and the firewalls on the way; if its answer is invalid or incomplete, have its owner \
+    repair it, or the proxy in front of it";
 
 /// Returns a clause. `spec` is the service that has the error, which may be a client of the one that causes it.
 /// `slot` is that of the task whose log has the error.
