@@ -25,7 +25,6 @@ use crate::labels::routes::effective_routes;
 use crate::names::name_list;
 use crate::predicates::update_state;
 use crate::reconcile::job::is_scaled_to_zero;
-use crate::releases::postgres_data::moved_data;
 use crate::releases::replaced_volumes::replaced_volumes;
 use crate::releases::route_guards::{describe_reverted_guards, missing_routes, reverted_guards};
 use crate::store::Tables;
@@ -58,8 +57,8 @@ pub(super) fn of_removal(tables: &Tables, removed: &Service, now: Timestamp) -> 
     Some(release_warning(removed, now, &title, &cause, &fix))
 }
 
-/// Describes an update that has ended a service's backups or schedule, changed the guards of its routes, or moved its
-/// data directory. An update that is part of a release may yet be reverted, so it is left to [`of_revision`].
+/// Describes an update that has ended a service's backups or schedule, changed the guards of its routes, or taken its
+/// data away. An update that is part of a release may yet be reverted, so it is left to [`of_revision`].
 pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now: Timestamp) -> Vec<Problem> {
     let release = after.spec.stack().and_then(|stack| tables.active_revision(stack));
     if release.is_some_and(|release| tables.entry_named(release.id, &after.spec.name).is_some()) {
@@ -70,17 +69,17 @@ pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now:
     let mut warnings = Vec::from_iter(lost);
     if let Some(earlier) = replaced_spec(before, after) {
         warnings.extend(refused_visitors::of_routes(tables, earlier, after, now));
-        warnings.extend(of_data_directory(earlier, after, now));
+        warnings.extend(of_lost_data(earlier, after, now));
         warnings.extend(of_weaker_copies(tables, earlier, after, now));
         warnings.extend(of_second_replica(tables, earlier, after, now));
     }
     warnings
 }
 
-/// Describes an update that has led PostgreSQL away from its data.
-fn of_data_directory(before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
+/// Describes an update that has taken a volume away, or has led PostgreSQL away from its data.
+fn of_lost_data(before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
     let name = &service.spec.name;
-    let change = moved_data(before, &service.spec)?;
+    let change = replaced_volumes(before, &service.spec).into_iter().next()?;
     let title = format!("Service {name} no longer has its earlier data");
     let cause = format!("Since its last update, {change}.");
     let fix = format!(

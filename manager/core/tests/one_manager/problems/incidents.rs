@@ -77,6 +77,23 @@ fn a_refused_request_has_the_advice_for_its_status() {
 }
 
 #[test]
+fn an_update_that_removes_a_volume_gives_one_message_and_its_repair_none() {
+    let mut swarm = Swarm::new();
+    swarm.create(with_volume(on_manager(service("db", 1))));
+    swarm.wait(30);
+    edit_web(&mut swarm, |spec| spec.task.container.mounts.clear());
+    swarm.wait(60);
+    edit_web(&mut swarm, |spec| *spec = with_volume(spec.clone()));
+    swarm.wait(60);
+    let mut events = swarm.records(true);
+    events.retain(|event| event.problem.severity == Severity::Warning);
+    assert_eq!(events.len(), 1, "{events:#?}");
+    let problem = &events[0].problem;
+    assert!(problem.cause.contains("no longer gets the volume data"), "{problem:?}");
+    assert!(problem.fix.contains("`shoal service rollback web`"), "{problem:?}");
+}
+
+#[test]
 fn a_hung_run_is_reported_and_replaced() {
     let mut swarm = Swarm::new();
     swarm.create(job("hang"));
