@@ -9,7 +9,7 @@ use shoal_syntax::label::{BACKUP_COMMAND, BACKUP_ENABLED, BACKUP_KEEP, BACKUP_SC
 use super::retention_rules::keeps_fewer;
 use crate::labels::backups::{BackupSettings, MANUAL, Settings, StandbySettings, bind_source, without_adjustments};
 use crate::store::Tables;
-use crate::store::mounts::local_mounts;
+use crate::store::mounts::{local_mounts, writes_local_data};
 use crate::volumes::default_backups::{is_left_out, obstacle, with_default};
 use crate::volumes::groups::Group;
 
@@ -159,7 +159,7 @@ fn effective(tables: &Tables, spec: &ServiceSpec) -> ServiceSpec {
     spec
 }
 
-/// Says how to undo a change of the labels.
+/// Says how to undo a change of the labels or the mounts.
 fn remedy(before: &ServiceSpec, after: &ServiceSpec) -> String {
     if is_left_out(after) && !is_left_out(before) {
         format!("remove the label {BACKUP_ENABLED}=false")
@@ -169,6 +169,8 @@ fn remedy(before: &ServiceSpec, after: &ServiceSpec) -> String {
         .is_some_and(|keep| before.labels.get(BACKUP_KEEP) != Some(keep))
     {
         "give the labels their earlier values before the next scheduled backup".to_owned()
+    } else if writes_local_data(&before.task) && !writes_local_data(&after.task) {
+        "mount its data again".to_owned()
     } else {
         "add the labels again; a stack file needs them under deploy.labels".to_owned()
     }
