@@ -286,9 +286,9 @@ fn of_second_replica(tables: &Tables, before: &ServiceSpec, service: &Service, n
     }
     let volume = newly_shared_volume(tables, before, &service.spec)?;
     let name = &service.spec.name;
-    let title = format!("Several replicas of service {name} now write to volume {volume}");
-    let cause = "It was scaled up from one replica. Replicas on one node share the volume, which corrupts a database, and \
-                 those on different nodes each have their own data.";
+    let title = format!("Service {name} now has several replicas with volume {volume}");
+    let cause = "It was scaled up from one replica. Replicas on one node share the volume, which can corrupt a database, \
+                 and those on different nodes each have their own data.";
     let keep = in_compose_file(&service.spec, "deploy.replicas", "1");
     let fix = format!(
         "Unless the program allows this, run `shoal service scale {name}=1` now{keep}. That deletes no volume. What the \
