@@ -69,6 +69,13 @@ const WEB_PAGE: &str = "invalid character '<'";
 const REMOVE_SIGN_IN: &str = "The storage's address answers with a web page instead of a repository. Let the nodes past \
     any sign-in page in front of it, or correct the address.";
 
+/// The words with which Go reports a connection that it could not open.
+const FAILED_CONNECTION: &str = "dial tcp ";
+
+const CHECK_CONNECTION: &str = "Check that the storage is up, and that the address in the error is its own. If it is \
+    not, correct the DNS record, or /etc/hosts on that node; getent hosts shows the result there. Otherwise check the \
+    firewalls and the routes between them.";
+
 const UNKNOWN_HOST: &str = "no such host";
 
 const CHECK_NAME: &str =
@@ -188,6 +195,8 @@ fn for_failed_command(record: &BackupRecord) -> String {
 fn storage_advice(cause: &str) -> (String, &'static str) {
     if cause.contains(UNKNOWN_HOST) {
         (CHECK_NAME.to_owned(), "Then")
+    } else if cause.contains(FAILED_CONNECTION) {
+        (CHECK_CONNECTION.to_owned(), "Then")
     } else if cause.contains(FOREIGN_KEY) {
         (MOVE_KEY.to_owned(), "Then")
     } else if cause.contains(LOCK_REMOVAL) {

@@ -102,6 +102,10 @@ fn the_advice_follows_the_storage_s_answer() {
             "dial tcp: lookup backups: no such host",
             "The storage's name does not resolve",
         ),
+        (
+            "dial tcp 10.0.0.1:8000: connect: connection refused",
+            "Check that the storage is up, and that the address",
+        ),
     ] {
         let mut swarm = with_default_backups();
         end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
