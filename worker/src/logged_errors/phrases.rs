@@ -613,6 +613,8 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         LoggedError::ConnectionReset,
         &[
             "[cause]: error: read econnreset",
+            "[ioredis] *econnreset",
+            "error while reading from *connection reset by peer",
             "connection aborted.', connectionreseterror",
             "connection reset by peer) while reading response header",
         ],

@@ -60,8 +60,9 @@ const FOR_CONNECTION_REFUSED: &str = "check the host and the port that it connec
     right address, and that the server runs; a server in another container must listen on 0.0.0.0; if it answers other \
     machines, check the firewall, the addresses and the routes of the task's node; if it answers even that node, look \
     there with nft list ruleset for a rule that redirects or rejects the containers' forwarded packets";
-const FOR_CONNECTION_RESET: &str = "repair the server that the failing page calls, or ask its provider; a firewall or \
-    a load balancer in front of it can also reset connections";
+const FOR_CONNECTION_RESET: &str = "repair the server that it calls, or ask its provider; if that now requires TLS, \
+    turn it on in the program, as with rediss:// for Redis; a firewall or a load balancer in front of it can also reset \
+    connections";
 const FOR_CERTIFICATE_NAME: &str = "check the host name that the program calls, and its DNS record; if both are right, \
     have the server's owner add that name to its certificate";
 const FOR_LOGIN: &str = "make the password of the user that the log names match the database's, in the service's \

@@ -176,6 +176,10 @@ fn the_most_specific_phrase_of_a_line_counts() {
             Some(LoggedError::CertificateName),
         ),
         ("  [cause]: Error: read ECONNRESET", Some(LoggedError::ConnectionReset)),
+        (
+            "[ioredis] Unhandled error event: Error: write ECONNRESET",
+            Some(LoggedError::ConnectionReset),
+        ),
         ("ConnectionResetError: [Errno 104] Connection reset by peer", None),
         ("Generating a self-signed certificate", None),
         (r#"NOTICE:  relation "orders" already exists, skipping"#, None),
