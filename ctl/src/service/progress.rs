@@ -15,6 +15,7 @@ use shoal_console::error::daemon_text;
 use shoal_console::human::{ellipsis, short_id};
 use shoal_console::screen::{COUNTDOWN, Line};
 use shoal_syntax::human::counted;
+use shoal_syntax::label::SCHEDULE_HISTORY;
 use shoal_syntax::reason::UpdateReason;
 
 use crate::limits::{PROGRESS_ERROR_WIDTH, PROGRESS_LINES_MAX};
@@ -212,8 +213,14 @@ impl Progress {
             self.awaited_run = Some(job.job_iteration);
         }
         let run = self.awaited_run?;
-        // Later runs may have pushed the result out of a short history, so wait for the current run instead.
+        // Later runs have pushed the result out of a short history.
         if tasks_of(run).next().is_none() {
+            if self.goal == Goal::ForcedUpdate {
+                let reason = format!(
+                    "the run's result is unknown, because a later run has removed it: raise {SCHEDULE_HISTORY}"
+                );
+                return Some(Verdict::Failed { reason });
+            }
             self.awaited_run = None;
             return None;
         }

@@ -426,7 +426,8 @@ fn a_forced_run_is_judged_although_the_next_one_follows_at_once() {
     progress.observe(seconds(0), &poll_with(&[TaskState::Running]));
     let mut without_history = poll_with(&[TaskState::Complete, TaskState::Running]);
     without_history.tasks.remove(0);
-    assert_eq!(progress.observe(seconds(1), &without_history).1, Verdict::Wait);
+    let (_, verdict) = progress.observe(seconds(1), &without_history);
+    assert!(matches!(verdict, Verdict::Failed { reason } if reason.contains("unknown")));
 }
 
 #[test]
