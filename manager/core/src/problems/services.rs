@@ -147,7 +147,12 @@ pub(super) fn check(check: &mut Check<'_>, id: ServiceId) {
 fn dependencies_of_tasks<'a>(check: &mut Check<'a>, service: &Service, failed: Option<&Task>) -> Dependencies<'a> {
     let tables = check.tables;
     let is_site = |service: &Service| tables.route_spec(service.id).is_some();
-    let may_need_site = !is_site(service) && failed.and_then(last_logged_error).is_none_or(may_come_from_call);
+    let may_be_failed_call = match failed.and_then(last_logged_error) {
+        Some(error) => may_come_from_call(error),
+        // A job's successful runs clear the site's release, but nothing would for a worker.
+        None => service.spec.mode.is_job(),
+    };
+    let may_need_site = may_be_failed_call && !is_site(service);
     let is_called = |other: &Service| may_need_site && names_host(&service.spec, &other.spec);
     let mut dependencies = Dependencies::of(check, service);
     dependencies

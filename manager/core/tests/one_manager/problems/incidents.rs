@@ -133,6 +133,23 @@ fn a_failed_run_is_blamed_on_the_release_of_the_site_that_it_calls() {
     assert!(!cause_after_release_of_site("logs-and-finds-damage").contains(suspicion));
 }
 
+#[test]
+fn a_worker_s_unknown_error_is_not_blamed_on_the_release_of_a_site() {
+    let site = |image: &str| with_routes(&[SITE], in_stack("shop", "web", service(image, 1)));
+    let mut swarm = Swarm::new();
+    swarm.release(site("web:1"), false);
+    swarm.wait(1000);
+    swarm.release(site("web:2"), false);
+    swarm.wait(30);
+    let mut worker = in_stack("shop", "worker", service("crash", 1));
+    worker.task.container.env.push("API=http://web:8000".to_owned());
+    swarm.create(worker);
+    swarm.wait(200);
+    let records = swarm.announced();
+    assert_eq!(records.len(), 1, "{records:#?}");
+    assert!(!records[0].problem.cause.contains("shop_web"), "{records:#?}");
+}
+
 /// Releases a site shortly before the first run of a job that calls it, and that has this image.
 fn cause_after_release_of_site(image: &str) -> String {
     let site = |image: &str| with_routes(&[SITE], in_stack("shop", "web", service(image, 1)));
