@@ -227,7 +227,7 @@ impl Progress {
         if run == job.job_iteration {
             return None;
         }
-        // If runs may overlap, the result of a later one says nothing about the forced one.
+        // If runs may overlap, a later one can succeed although the forced one fails.
         if tasks_of(run).any(|task| task.status.state <= TaskState::Running) {
             return (self.goal == Goal::ForcedUpdate).then_some(Verdict::Wait);
         }

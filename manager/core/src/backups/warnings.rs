@@ -159,7 +159,7 @@ fn effective(tables: &Tables, spec: &ServiceSpec) -> ServiceSpec {
     spec
 }
 
-/// Says how to undo a change of the labels or the mounts.
+/// Returns the advice for undoing a change of the labels or the mounts.
 fn remedy(before: &ServiceSpec, after: &ServiceSpec) -> String {
     if is_left_out(after) && !is_left_out(before) {
         format!("remove the label {BACKUP_ENABLED}=false")

@@ -174,8 +174,8 @@ impl CronContext<'_> {
                 });
             }
         }
-        // Leave room in the history for the new run. The last result stays even in a history of 1, or nobody would see the
-        // failures of a job whose runs leave no gap.
+        // Leave room in the history for the new run. Keep the last result even in a history of 1, because the alert
+        // for a job whose runs leave no gap needs it.
         keep_finished(runs, self.schedule.history.saturating_sub(1).max(1));
         // The default iteration marks a run that is starting. The executor replaces it with the version of its write.
         runs.push(JobRun {

@@ -1,4 +1,4 @@
-//! Describes each error that nodes recognize in a log. A description only says what the log reports, because a visitor
+//! Describes each error that nodes recognize in a log. A description attributes the error to the log, because a visitor
 //! may have written that line.
 
 use shoal_proto::model::LoggedError;
