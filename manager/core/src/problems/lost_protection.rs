@@ -67,43 +67,79 @@ pub(super) fn of_update(tables: &Tables, before: &Service, after: &Service, now:
     let lost = of_rolled_back_guards(tables, before, after, now)
         .or_else(|| of_backups_or_schedule(tables, &before.spec, after, now));
     let mut warnings = Vec::from_iter(lost);
-    if let Some(earlier) = replaced_spec(before, after) {
+    warnings.extend(of_lost_data(tables, before, after, now));
+    if let Some(earlier) = replaced_spec(tables, before, after) {
         warnings.extend(refused_visitors::of_routes(tables, earlier, after, now));
-        warnings.extend(of_lost_data(earlier, after, now));
         warnings.extend(of_weaker_copies(tables, earlier, after, now));
         warnings.extend(of_second_replica(tables, earlier, after, now));
     }
     warnings
 }
 
-/// Describes an update that has taken a volume away, or has led PostgreSQL away from its data.
-fn of_lost_data(before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {
-    let name = &service.spec.name;
-    let change = replaced_volumes(before, &service.spec).into_iter().next()?;
+/// Describes an update that takes a volume away, or leads PostgreSQL away from its data. It does not wait for the
+/// update's end, because the new task writes elsewhere from its start, and a stopped service or a job has no such end.
+fn of_lost_data(tables: &Tables, before: &Service, after: &Service, now: Timestamp) -> Option<Problem> {
+    if before.spec.task == after.spec.task || is_automatic_rollback(before, after) {
+        return None;
+    }
+    let changes = replaced_volumes(&before.spec, &after.spec);
+    if changes.is_empty() || was_last_changed_by_release(tables, after) || undoes_announced_loss(tables, before, after)
+    {
+        return None;
+    }
+    let name = &after.spec.name;
     let title = format!("Service {name} no longer has its earlier data");
-    let cause = format!("Since its last update, {change}.");
+    let cause = format!("Since its last update, {}.", changes.join(". Also, "));
     let fix = format!(
         "If that was a mistake, run `shoal service rollback {name}`. Do that soon, because what the service writes \
-         until then is not added to the earlier data."
+         until then is not added to the earlier data. A rollback undoes only the latest update, so if there has been \
+         another, use the option --mount-add or --env-add of shoal service update instead."
     );
-    Some(release_warning(service, now, &title, &cause, &fix))
+    Some(release_warning(after, now, &title, &cause, &fix))
+}
+
+/// Returns whether an event has reported the opposite change of the service's volumes.
+fn undoes_announced_loss(tables: &Tables, before: &Service, after: &Service) -> bool {
+    let Some(opposite) = replaced_volumes(&after.spec, &before.spec).into_iter().next() else {
+        return false;
+    };
+    tables.problem_records().any(|record| {
+        let problem = &record.problem;
+        problem.subject.service == after.spec.name && problem.cause.contains(&opposite)
+    })
+}
+
+/// A release that does not wait for its updates has ended before them, and has had its own events.
+fn was_last_changed_by_release(tables: &Tables, service: &Service) -> bool {
+    let Some(stack) = service.spec.stack() else {
+        return false;
+    };
+    let revisions = tables.stack_revisions(stack);
+    let has_service = |revision: &StackRevision| tables.entry_named(revision.id, &service.spec.name).is_some();
+    let last = revisions.iter().rfind(|revision| has_service(revision));
+    last.is_some_and(|revision| revision.origin != RevisionOrigin::Direct)
+}
+
+fn is_automatic_rollback(before: &Service, after: &Service) -> bool {
+    let cause = after.update_status.as_ref().and_then(|status| status.cause());
+    cause.is_some_and(|cause| cause.reason.is_rollback()) && update_state(before) == Some(UpdateState::Updating)
 }
 
 /// Returns the spec that an update has replaced, once the update can no longer be rolled back automatically.
-fn replaced_spec<'a>(before: &'a Service, after: &'a Service) -> Option<&'a ServiceSpec> {
+fn replaced_spec<'a>(tables: &Tables, before: &'a Service, after: &'a Service) -> Option<&'a ServiceSpec> {
     let has_ended = update_state(before) == Some(UpdateState::Updating)
         && matches!(update_state(after), Some(UpdateState::Completed | UpdateState::Paused));
     if has_ended {
         let earlier = after.previous_spec.as_deref()?;
-        return (earlier.task != after.spec.task).then_some(earlier);
+        let is_news = earlier.task != after.spec.task && !was_last_changed_by_release(tables, after);
+        return is_news.then_some(earlier);
     }
     (before.spec.task == after.spec.task).then_some(&before.spec)
 }
 
 /// Describes the guards of routes that the automatic rollback of an update has removed again.
 fn of_rolled_back_guards(tables: &Tables, before: &Service, after: &Service, now: Timestamp) -> Option<Problem> {
-    let cause = after.update_status.as_ref()?.cause()?;
-    if !cause.reason.is_rollback() || update_state(before) != Some(UpdateState::Updating) {
+    if !is_automatic_rollback(before, after) {
         return None;
     }
     let clause = describe_reverted_guards(reverted_guards(tables, &before.spec, Some(&after.spec)))?;
@@ -145,15 +181,20 @@ fn of_volumes(
     now: Timestamp,
 ) -> Option<Problem> {
     let name = &service.spec.name;
-    let change = replaced_volumes(before, &service.spec).into_iter().next()?;
+    let changes = replaced_volumes(before, &service.spec);
+    if changes.is_empty() {
+        return None;
+    }
     let loses_volume = |from: &ServiceSpec, to: &ServiceSpec| !replaced_volumes(from, to).is_empty();
     if is_repair(tables, revision, &service.spec, loses_volume) || follows_device(tables, revision, before, service) {
         return None;
     }
     let title = format!("Service {name} no longer has its earlier data");
     let cause = format!(
-        "Since revision {} of stack {}, {change}.",
-        revision.number, revision.stack
+        "Since revision {} of stack {}, {}.",
+        revision.number,
+        revision.stack,
+        changes.join(". Also, ")
     );
     let fix = format!(
         "If that was a mistake, undo that edit, and run `{}` in the project's directory. Do that soon, \

@@ -76,21 +76,68 @@ fn a_refused_request_has_the_advice_for_its_status() {
     }
 }
 
-#[test]
-fn an_update_that_removes_a_volume_gives_one_message_and_its_repair_none() {
+/// Applies the edits to a service with a volume, `pause` seconds apart, and returns the causes of the warnings.
+fn warnings_after(pause: u64, edits: &[fn(&mut ServiceSpec)]) -> Vec<String> {
     let mut swarm = Swarm::new();
     swarm.create(with_volume(on_manager(service("db", 1))));
     swarm.wait(30);
-    edit_web(&mut swarm, |spec| spec.task.container.mounts.clear());
-    swarm.wait(60);
-    edit_web(&mut swarm, |spec| *spec = with_volume(spec.clone()));
+    for edit in edits {
+        edit_web(&mut swarm, edit);
+        swarm.wait(pause);
+    }
     swarm.wait(60);
     let mut events = swarm.records(true);
     events.retain(|event| event.problem.severity == Severity::Warning);
+    for event in &events {
+        assert!(event.problem.fix.contains("`shoal service rollback web`"), "{event:?}");
+    }
+    events.iter().map(|event| event.problem.cause.clone()).collect()
+}
+
+fn name_volume(spec: &mut ServiceSpec, name: &str) {
+    if let MountKind::Volume { source, .. } = &mut spec.task.container.mounts[0].kind {
+        name.clone_into(source);
+    }
+}
+
+#[test]
+fn an_update_that_takes_a_volume_away_gives_one_message_and_its_repair_none() {
+    let remove = |spec: &mut ServiceSpec| spec.task.container.mounts.clear();
+    let add = |spec: &mut ServiceSpec| *spec = with_volume(spec.clone());
+    let restart = |spec: &mut ServiceSpec| spec.task.force_update += 1;
+    let stop = |spec: &mut ServiceSpec| spec.mode = service("db", 0).mode;
+    for causes in [
+        warnings_after(60, &[remove, add]),
+        warnings_after(1, &[remove, restart]),
+        warnings_after(60, &[stop, remove]),
+    ] {
+        assert_eq!(causes.len(), 1, "{causes:#?}");
+        assert!(causes[0].contains("no longer gets the volume data"), "{causes:#?}");
+    }
+    let mistype = |spec: &mut ServiceSpec| name_volume(spec, "dta");
+    let correct = |spec: &mut ServiceSpec| name_volume(spec, "data");
+    let causes = warnings_after(60, &[mistype, restart, correct]);
+    assert_eq!(causes.len(), 1, "{causes:#?}");
+    assert!(causes[0].contains("gets the volume dta"), "{causes:#?}");
+}
+
+#[test]
+fn a_release_that_ends_before_its_update_announces_a_lost_volume_once() {
+    let mut swarm = Swarm::new();
+    let mut spec = with_volume(on_manager(in_stack("shop", "db", service("db", 1))));
+    let policy = ReleasePolicy {
+        is_compose: true,
+        ..ReleasePolicy::default()
+    };
+    for name in ["data", "dta", "data"] {
+        name_volume(&mut spec, name);
+        swarm.release_with(spec.clone(), policy);
+        swarm.wait(60);
+    }
+    let mut events = swarm.records(true);
+    events.retain(|event| event.problem.severity == Severity::Warning);
     assert_eq!(events.len(), 1, "{events:#?}");
-    let problem = &events[0].problem;
-    assert!(problem.cause.contains("no longer gets the volume data"), "{problem:?}");
-    assert!(problem.fix.contains("`shoal service rollback web`"), "{problem:?}");
+    assert!(events[0].problem.cause.starts_with("Since revision 2"), "{events:#?}");
 }
 
 #[test]
