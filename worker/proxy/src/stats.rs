@@ -322,7 +322,8 @@ impl Record {
         if is_answer_of_task {
             self.add_answer_of_path(status, time);
         }
-        if is_answer_of_task
+        // A sign-in service that has lost the path of its check answers every visitor with 404.
+        if (is_answer_of_task || status == StatusCode::NOT_FOUND)
             && let Some(route) = &self.route
             && let Some((page, served)) = &self.page
         {
@@ -481,6 +482,26 @@ mod tests {
             }
             assert_eq!(route.read().unwrap().refused, expected, "{refused_section}");
         }
+    }
+
+    #[test]
+    fn a_page_is_also_lost_if_the_sign_in_service_answers_404() {
+        let route = Counters::new("web", "https://a.test".to_owned());
+        let page = Some((PageId::new("a.test", "/", None), Arc::default()));
+        let admitted = Record {
+            page: page.clone(),
+            ..page_request(&route)
+        };
+        admitted.count(StatusCode::OK, Duration::ZERO);
+        let refused = Record {
+            page,
+            task: None,
+            ..page_request(&route)
+        };
+        for status in [StatusCode::UNAUTHORIZED, StatusCode::NOT_FOUND] {
+            refused.count(status, Duration::from_mins(1));
+        }
+        assert_eq!(route.read().unwrap().lost_pages, 1);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use super::rollbacks::{release_before_errors, undo_creation};
 use super::route_causes::change_nearby;
 use super::route_start::failing_since;
 use super::route_symptoms::{NOT_FOUND, mounted_files};
+use super::sign_in::{lost_check_path, sign_in_release};
 use crate::limits::{ERROR_RATE_LINGERS, ROUTE_DOWN_PERCENT, ROUTE_ESCALATION_PERCENT, ROUTE_RELEASE_SUSPECTED};
 use crate::names::{node_name, utc};
 use crate::store::Tables;
@@ -53,6 +54,7 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_pro
         .filter(|release| release.explains(since))
         .map(|release| (release.cause, release.fix))
         .or_else(|| taken_path(tables, service, url, since))
+        .or_else(|| sign_in_release(tables, service, url, since))
         .or_else(|| change_nearby(tables, service, &dependencies, since, since));
     let percent_when_down = if has_warning(tables, url) {
         ROUTE_ESCALATION_PERCENT
@@ -64,9 +66,11 @@ pub(super) fn check(check: &mut Check<'_>, service: &Service, url: &str, has_pro
         .or_else(|| change_before(check, service, since))
         .or_else(|| mounted_files(tables, service, NOT_FOUND))
         .or_else(|| replaced_container(tables, service, since));
-    if let Some((suspicion, remedy)) = suspect {
-        cause = format!("{cause} {suspicion}");
-        fix = format!("{remedy} {fix}");
+    let (suspicions, remedies): (Vec<_>, Vec<_>) =
+        suspect.into_iter().chain(lost_check_path(tables, service, url)).unzip();
+    if !suspicions.is_empty() {
+        cause = format!("{cause} {}", suspicions.join(" "));
+        fix = format!("{} {fix}", remedies.join(" "));
     }
     let finding = check.add(Rule::RouteErrors, &format!("Pages of {url} are missing"), &cause, &fix);
     if is_site_down {

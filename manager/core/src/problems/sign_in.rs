@@ -135,3 +135,17 @@ pub(super) fn sign_in_release(
         format!("Correct that release of {name}. A rollback would also undo any change of its users."),
     ))
 }
+
+/// Names the route's sign-in service for pages that give 404. The proxy passes its answer on to the visitor.
+pub(super) fn lost_check_path(tables: &Tables, service: &Service, url: &str) -> Option<(String, String)> {
+    let auth = sign_in_of(tables, service, url)?;
+    let name = &named_service(tables, &service.spec, &auth.service)?.spec.name;
+    let cause = format!("Visitors also get that status if the sign-in service {name} gives it.");
+    let fix = format!(
+        "If {} shows status 404, make it serve the path in the label {ROUTE_FORWARD_AUTH} of {} again, or put its new \
+         path in that label.",
+        logs_command(name),
+        service.spec.name
+    );
+    Some((cause, fix))
+}

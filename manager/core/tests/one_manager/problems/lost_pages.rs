@@ -2,7 +2,7 @@
 
 use shoal_proto::model::{FailingRoute, FailureKind, FailureSummary, HealthReport, ServiceSpec, Severity};
 
-use super::causes::expect;
+use super::causes::{expect, labelled};
 use super::{OTHER_SITE, SITE, Swarm, in_stack, service, with_routes};
 
 fn site(image: &str) -> ServiceSpec {
@@ -101,6 +101,25 @@ fn a_new_service_that_takes_a_path_is_named() {
         "has taken that path from shop_web",
         "shoal stack rollback shop 1",
     );
+}
+
+#[test]
+fn a_release_of_the_sign_in_service_is_named() {
+    let mut swarm = Swarm::new();
+    let auth = |image| with_routes(&["http://auth.example"], in_stack("shop", "auth", service(image, 1)));
+    swarm.release(auth("auth:1"), false);
+    swarm.wait(30);
+    swarm.release(labelled("route.forward-auth", "auth:80/verify", site("web:1")), false);
+    swarm.wait(1000);
+    swarm.release(auth("auth:2"), false);
+    swarm.wait(60);
+    lose_pages(&mut swarm, 100);
+    expect(
+        &mut swarm,
+        "Its sign-in service shop_auth was updated just before",
+        "shoal service logs --tail 20 shop_auth",
+    );
+    assert_eq!(swarm.announced()[0].problem.severity, Severity::Critical);
 }
 
 #[test]
