@@ -22,7 +22,7 @@ use super::error_remedies::remedy_in;
 use super::last_failure::{LastFailure, is_routed};
 use super::other_changes::change_before;
 use super::route_causes::absent_external;
-use super::slots::{Blocked, Slots, describe_failure, lacks_command, may_quote_environment};
+use super::slots::{Blocked, Slots, describe_failure, lacks_command, may_quote_environment, run_time};
 use super::workloads::{OomKill, REPORTED, Target, is_recent};
 use super::{
     disks, excuses, full_networks, jobs, lost_hosts, nodes, release_outages, releases, reverts, rollbacks, schedules,
@@ -636,10 +636,13 @@ impl AvailabilityRules<'_> {
         // `last_exit` is the present while a task waits for its restart, even if a revert has removed the cause.
         let last_failure = self.slots.last_failed().map_or(last_exit, |task| task.status.timestamp);
         let has_enough_exits = |slots: &Slots<'_>| slots.exits >= CRASH_LOOP_EXITS && slots.slot_exits > 1;
+        // A short `shoal.alert-delay` must not end the loop between two exits of a program that crashes slowly.
+        let last_run = self.slots.last_failed().map(run_time).unwrap_or_default();
+        let may_exit_again = check.now.since(last_exit) < (last_run * 3).min(EXIT_RECENT);
         let is_looping = has_enough_exits(&self.slots)
             && !has_recovered
             && !self.is_announced_hang(check.tables)
-            && is_recent(check, last_exit)
+            && (is_recent(check, last_exit) || may_exit_again)
             && !releases::has_passed_atomic_release(check.tables, self.service, last_failure);
         if !is_looping {
             return false;

@@ -207,7 +207,7 @@ fn has_lost_restarts(service: &Service, task: &Task) -> bool {
 }
 
 /// Returns how long a task that has ended had run.
-fn run_time(task: &Task) -> Duration {
+pub(super) fn run_time(task: &Task) -> Duration {
     let status = &task.status;
     status
         .running_since()
