@@ -24,7 +24,7 @@ use crate::limits::{PROGRESS_ERROR_WIDTH, PROGRESS_LINES_MAX};
 #[derive(Debug)]
 pub(crate) struct ServicePoll {
     pub(crate) service: Service,
-    /// The tasks of its current spec.
+    /// The tasks of its current spec, or all of them while [`Progress::follows_forced_run`].
     pub(crate) tasks: Vec<Task>,
     /// The nodes that are not down.
     pub(crate) nodes: BTreeSet<String>,
@@ -47,6 +47,8 @@ pub(crate) enum Goal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Wait,
+    /// The forced run goes on, and the job's other tasks are no evidence about it.
+    AwaitsRun,
     Converged,
     JobComplete,
     /// The label `shoal.stopped` keeps the job from running.
@@ -68,6 +70,10 @@ pub(crate) enum Verdict {
     Failed {
         reason: String,
     },
+    /// The forced run has ended without success.
+    RunFailed {
+        reason: String,
+    },
     /// A global job has finished, but on some nodes it was stopped before it completed.
     JobInterrupted {
         reason: String,
@@ -86,7 +92,14 @@ pub(crate) struct Progress {
     /// For each position, the IDs of the tasks that have failed since a task last ran or completed there.
     failures: BTreeMap<TaskPosition, BTreeSet<String>>,
     /// The first run of a scheduled job that was seen with a task of the current spec.
-    awaited_run: Option<Version>,
+    awaited_run: Option<AwaitedRun>,
+}
+
+#[derive(Debug)]
+struct AwaitedRun {
+    iteration: Version,
+    /// The job as it was when the run was first seen. A later update may scale it.
+    job: Service,
 }
 
 /// A task's position in its service: its slot, or its node in a global service.
@@ -132,6 +145,11 @@ impl Progress {
     /// Returns whether the service is currently converged, even if the monitor period has not passed yet.
     pub(crate) fn is_converged(&self) -> bool {
         self.converged_since.is_some()
+    }
+
+    /// Returns whether a forced run has been seen. It continues with its own spec if the job is updated again.
+    pub(crate) fn follows_forced_run(&self) -> bool {
+        self.goal == Goal::ForcedUpdate && self.awaited_run.is_some()
     }
 
     /// Processes one poll. `now` is measured from any fixed point in time.
@@ -203,38 +221,37 @@ impl Progress {
         }
     }
 
-    /// Returns the verdict once the awaited run of a scheduled job has ended and another has begun. A job whose runs
-    /// follow each other without a gap never waits for its next run.
+    /// Returns the verdict once another run has followed the awaited run of a scheduled job, or the job has been scaled.
+    /// A job whose runs follow each other without a gap never waits for its next run.
     fn overtaken_run_verdict(&mut self, poll: &ServicePoll) -> Option<Verdict> {
-        let job = poll.service.job_status.as_ref()?;
-        job.next_execution?;
-        let tasks_of = |run| poll.tasks.iter().filter(move |task| task.job_iteration == Some(run));
-        if self.awaited_run.is_none() && tasks_of(job.job_iteration).next().is_some() {
-            self.awaited_run = Some(job.job_iteration);
+        let status = poll.service.job_status.as_ref()?;
+        let tasks_of = |run| Vec::from_iter(poll.tasks.iter().filter(|task| task.job_iteration == Some(run)));
+        if self.awaited_run.is_none() && status.next_execution.is_some() && !tasks_of(status.job_iteration).is_empty() {
+            self.awaited_run = Some(AwaitedRun {
+                iteration: status.job_iteration,
+                job: poll.service.clone(),
+            });
         }
-        let run = self.awaited_run?;
+        let run = self.awaited_run.as_ref()?;
+        let tasks = tasks_of(run.iteration);
+        let is_forced = self.goal == Goal::ForcedUpdate;
         // Later runs have pushed the result out of a short history.
-        if tasks_of(run).next().is_none() {
-            if self.goal == Goal::ForcedUpdate {
-                let reason = format!(
-                    "the run's result is unknown, because a later run has removed it: raise {SCHEDULE_HISTORY}"
-                );
-                return Some(Verdict::Failed { reason });
-            }
+        if tasks.is_empty() {
             self.awaited_run = None;
-            return None;
+            let reason =
+                format!("the run's result is unknown, because a later run has removed it: raise {SCHEDULE_HISTORY}");
+            return is_forced.then_some(Verdict::RunFailed { reason });
         }
-        if run == job.job_iteration {
+        let was_scaled = desired_tasks(&run.job, 0) != desired_tasks(&poll.service, 0);
+        if run.iteration == status.job_iteration && !was_scaled {
             return None;
         }
         // If runs may overlap, a later one can succeed although the forced one fails.
-        if tasks_of(run).any(|task| task.status.state <= TaskState::Running) {
-            return (self.goal == Goal::ForcedUpdate).then_some(Verdict::Wait);
+        if tasks.iter().any(|task| task.status.state <= TaskState::Running) {
+            return is_forced.then_some(Verdict::AwaitsRun);
         }
-        if self.goal == Goal::ForcedUpdate
-            && let Some(reason) = run_failure(&poll.service, &Vec::from_iter(tasks_of(run)))
-        {
-            return Some(Verdict::Failed { reason });
+        if is_forced && let Some(reason) = run_failure(&run.job, &tasks) {
+            return Some(Verdict::RunFailed { reason });
         }
         let message = update_message(&poll.service);
         Some(Verdict::Scheduled { message })

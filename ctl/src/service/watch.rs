@@ -48,7 +48,15 @@ pub(crate) async fn watch_start(client: &Client, service: &str) -> Result<u8, Er
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
     Wait,
+    /// Wait, even if the newest task has failed for good. It belongs to another run.
+    WaitForRun,
     Finish,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TaskScope {
+    CurrentSpec,
+    All,
 }
 
 struct Watch<'a> {
@@ -99,7 +107,15 @@ impl<'a> Watch<'a> {
 
     async fn poll_until_done(&mut self) -> Result<(), Error> {
         loop {
-            let poll = self.follow.fetch(|| poll_service(self.client, self.service)).await?;
+            let scope = if self.progress.follows_forced_run() {
+                TaskScope::All
+            } else {
+                TaskScope::CurrentSpec
+            };
+            let poll = self
+                .follow
+                .fetch(|| poll_service(self.client, self.service, scope))
+                .await?;
             let outcome = self.process_poll(&poll);
             // Find out whether the tasks have ended for good, before waiting longer or reporting that the service keeps
             // trying. A task that has failed repeatedly may have used up its restart attempts.
@@ -128,6 +144,10 @@ impl<'a> Watch<'a> {
                 self.hint_once(poll);
                 Ok(Next::Wait)
             }
+            Verdict::AwaitsRun => {
+                self.hint_once(poll);
+                Ok(Next::WaitForRun)
+            }
             Verdict::Converged => self.finish_with_line(
                 lines,
                 Line::new("verify", format!("Service {} converged", self.service)),
@@ -155,6 +175,12 @@ impl<'a> Watch<'a> {
             Verdict::Failed { reason } => Err(CommandError::NotConverged {
                 service: service(),
                 reason,
+            }
+            .into()),
+            Verdict::RunFailed { reason } => Err(CommandError::TasksExited {
+                service: service(),
+                reason,
+                remedy: format!("`shoal service logs {}` shows the output of its runs", self.service),
             }
             .into()),
             Verdict::JobInterrupted { reason } => {
@@ -243,14 +269,13 @@ impl<'a> Watch<'a> {
     }
 }
 
-async fn poll_service(client: &Client, name: &str) -> Result<ServicePoll, Error> {
+async fn poll_service(client: &Client, name: &str, scope: TaskScope) -> Result<ServicePoll, Error> {
     let service = fetch(client, name).await?;
     let only_value = |value: &str| [(value.to_owned(), true)].into();
-    let filters = Filters::from([
-        ("service".to_owned(), only_value(&service.id)),
-        // The daemon's filter for tasks of the current spec.
-        ("_up-to-date".to_owned(), only_value("true")),
-    ]);
+    let mut filters = Filters::from([("service".to_owned(), only_value(&service.id))]);
+    if scope == TaskScope::CurrentSpec {
+        filters.insert("_up-to-date".to_owned(), only_value("true"));
+    }
     let tasks: Vec<Task> = client.get("/tasks", "list the tasks").filters(&filters).fetch().await?;
     let nodes: Vec<Node> = client.get("/nodes", "list the nodes").fetch().await?;
     // A disconnected node's replicas still count, but a global service does not wait for that node's task.

@@ -398,15 +398,29 @@ fn a_forced_run_is_judged_although_the_next_one_follows_at_once() {
         assert_eq!(first, Verdict::Wait);
         progress.observe(seconds(1), &poll_with(&[state, TaskState::Running])).1
     };
-    assert_eq!(verdict_after(TaskState::Running), Verdict::Wait);
+    assert_eq!(verdict_after(TaskState::Running), Verdict::AwaitsRun);
     assert!(matches!(verdict_after(TaskState::Complete), Verdict::Scheduled { .. }));
-    assert!(matches!(verdict_after(TaskState::Failed), Verdict::Failed { .. }));
-    assert!(matches!(verdict_after(TaskState::Shutdown), Verdict::Failed { .. }));
+    assert!(matches!(verdict_after(TaskState::Failed), Verdict::RunFailed { .. }));
+    assert!(matches!(verdict_after(TaskState::Shutdown), Verdict::RunFailed { .. }));
 
     let mut overlapping = Progress::new(Goal::ForcedUpdate);
     overlapping.observe(seconds(0), &poll_with(&[TaskState::Running]));
     let later_success = poll_with(&[TaskState::Running, TaskState::Complete]);
-    assert_eq!(overlapping.observe(seconds(1), &later_success).1, Verdict::Wait);
+    assert_eq!(overlapping.observe(seconds(1), &later_success).1, Verdict::AwaitsRun);
+    assert!(overlapping.follows_forced_run());
+
+    let mut scaled = Progress::new(Goal::ForcedUpdate);
+    scaled.observe(seconds(0), &poll_with(&[TaskState::Running]));
+    let mut verdict_at_zero = |state| {
+        let mut poll = poll_with(&[state]);
+        poll.service.spec.mode.replicated_job = Some(ReplicatedJob {
+            total_completions: Some(0),
+            ..ReplicatedJob::default()
+        });
+        scaled.observe(seconds(1), &poll).1
+    };
+    assert_eq!(verdict_at_zero(TaskState::Running), Verdict::AwaitsRun);
+    assert!(matches!(verdict_at_zero(TaskState::Failed), Verdict::RunFailed { .. }));
 
     let mut pair = service(0);
     pair.spec.mode = ServiceMode {
@@ -427,7 +441,7 @@ fn a_forced_run_is_judged_although_the_next_one_follows_at_once() {
     let mut without_history = poll_with(&[TaskState::Complete, TaskState::Running]);
     without_history.tasks.remove(0);
     let (_, verdict) = progress.observe(seconds(1), &without_history);
-    assert!(matches!(verdict, Verdict::Failed { reason } if reason.contains("unknown")));
+    assert!(matches!(verdict, Verdict::RunFailed { reason } if reason.contains("unknown")));
 }
 
 #[test]
