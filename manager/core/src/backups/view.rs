@@ -27,7 +27,7 @@ use crate::volumes::records::home_name;
 pub(crate) const COMMAND_MAY_WAIT: &str = "may wait for something, such as a lock";
 
 /// The outcome of work that `shoal backup cancel` has ended.
-pub(super) const CANCELLED: &str = "cancelled";
+pub(crate) const CANCELLED: &str = "cancelled";
 
 /// Describes a record for clients, with the progress of its jobs and its problems.
 pub(super) fn view(tables: &Tables, reports: &DataJobReports, record: &BackupRecord, now: Timestamp) -> BackupView {
@@ -246,20 +246,20 @@ fn late_backup(settings: &BackupSettings, record: &BackupRecord, now: Timestamp)
     }
     let mut text = format!("the backup that was due at {} is late", utc(due));
     if let Some(since) = running_since {
-        let suspect = if settings.command.is_some() {
-            format!("its {BACKUP_COMMAND} {COMMAND_MAY_WAIT}, or its storage is slow")
-        } else {
-            "its storage may be slow".to_owned()
-        };
         let target = if record.service.is_empty() {
             "--swarm".to_owned()
         } else {
             record.subject()
         };
-        text += &format!(
-            ". It has been running since {}, so {suspect}; run shoal backup cancel {target} if it hangs",
-            utc(since)
-        );
+        let suspect = if settings.command.is_some() {
+            format!(
+                "its {BACKUP_COMMAND} {COMMAND_MAY_WAIT}, or its storage is slow; shoal backup cancel {target} ends the \
+                 backup, but not its command"
+            )
+        } else {
+            format!("its storage may be slow; run shoal backup cancel {target} if it hangs")
+        };
+        text += &format!(". It has been running since {}, so {suspect}", utc(since));
     }
     Some(text)
 }

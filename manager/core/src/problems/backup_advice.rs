@@ -175,8 +175,10 @@ pub(super) fn backup_advice(record: &BackupRecord, cause: &str, has_succeeded: b
 fn for_waiting_command(record: &BackupRecord) -> String {
     format!(
         "If the command is a dump, a forgotten transaction may hold a lock: find its session in pg_stat_activity or with \
-         SHOW PROCESSLIST, and end it with pg_terminate_backend or KILL. The backup then continues by itself. If the \
-         storage hangs instead, repair it, and run `shoal backup cancel {}`, which does not end the command.",
+         SHOW PROCESSLIST, and end it with pg_terminate_backend or KILL. The backup then continues by itself. If it \
+         hangs for another reason, kill it in the task, or restart the service with `shoal service update --force {}`. \
+         If the storage hangs instead, repair it, and run `shoal backup cancel {}`, which does not end the command.",
+        record.service,
         record.subject()
     )
 }

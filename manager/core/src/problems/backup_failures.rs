@@ -10,6 +10,7 @@ use shoal_syntax::reason::COMMAND_EXIT;
 
 use super::task_fixes::is_safe_to_paste;
 use crate::backups::risk::retention_error;
+use crate::backups::view::CANCELLED;
 use crate::explain::remedies::in_compose_file;
 use crate::limits::FREEZE_DEFAULT;
 use crate::store::Tables;
@@ -44,12 +45,13 @@ pub(super) enum BackupFailure {
 }
 
 impl BackupFailure {
-    /// Returns `None` if the activity's last attempt has not failed. A failed check of the repository counts as a
-    /// failure of the backup.
+    /// Returns `None` if the activity's last attempt has not failed, or was cancelled. A failed check of the
+    /// repository counts as a failure of the backup.
     pub(super) fn of(record: &BackupRecord, activity: Activity) -> Option<Self> {
         let error_of = |activity: Activity| {
             let outcome = record.outcomes.get(&activity)?;
-            (outcome.failures > 0).then_some(outcome.message.as_str())
+            let has_failed = outcome.failures > 0 && outcome.message != CANCELLED;
+            has_failed.then_some(outcome.message.as_str())
         };
         if activity == Activity::Backup
             && let Some(error) = error_of(Activity::Check)

@@ -598,6 +598,24 @@ fn a_backup_that_hangs_names_its_command() {
 }
 
 #[test]
+fn a_backup_that_hangs_after_a_cancellation_names_its_command_too() {
+    let mut swarm = with_own_repository("* * * * *");
+    end_jobs(&mut swarm, Ok(DataJobSuccess::default()));
+    swarm.wait(70);
+    swarm.send(ControlRequest::RequestBackupAction {
+        reference: "web".to_owned(),
+        request: BackupAction::Cancel,
+    });
+    swarm.wait(900);
+    let problem = &swarm.list(ActorKind::Host, None)[0].problem;
+    assert!(problem.cause.contains("shoal.backup.command may wait"), "{problem:?}");
+    assert!(
+        problem.fix.contains("`shoal service update --force web`"),
+        "{problem:?}"
+    );
+}
+
+#[test]
 fn a_repository_that_cannot_be_opened_names_its_secret() {
     let mut swarm = with_own_repository("0 0 29 2 *");
     end_jobs(&mut swarm, Err("wrong password".to_owned()));
