@@ -79,8 +79,9 @@ const FOR_MISSING_DATABASE: &str = "correct the database's name in the settings,
 const FOR_SCHEMA: &str = "run the migration that this version needs, or deploy the version that matches the database; \
     if the table exists, check the user's search_path; if it was dropped, restore a backup";
 const FOR_PRIVILEGE: &str = "grant the privilege or add the policy that the log names, as the database's administrator";
-const FOR_DUPLICATE_KEY: &str =
-    "if rows were imported with their IDs, move the table's sequence past them, as with setval";
+const FOR_DUPLICATE_KEY: &str = "if rows were imported with their IDs, move the table's sequence past them, as with \
+    setval; a stream of Redis remembers its highest ID, so remove a wrong entry with XDEL, and then lower that ID with \
+    XSETID";
 const FOR_LOCK: &str = "end the session, job or program that holds the lock";
 const FOR_READ_ONLY_DATABASE: &str = "if the server is a standby, as SELECT pg_is_in_recovery() or SHOW REPLICA \
     STATUS shows, point the program at the primary, or promote it if there is no other server, as with SELECT \

@@ -283,6 +283,14 @@ fn a_vague_phrase_yields_to_a_precise_one() {
             "ReplyError: ERR value is not an integer or out of range",
             Some(LoggedError::QueryError),
         ),
+        (
+            "SimpleError [ReplyError]: ERR hash value is not an integer",
+            Some(LoggedError::QueryError),
+        ),
+        (
+            "ERR The ID specified in XADD is equal or smaller than the target stream top item",
+            Some(LoggedError::DuplicateKey),
+        ),
         (r#"FATAL:  invalid value for parameter "TimeZone": "Europe/Kyev""#, None),
     ] {
         assert_eq!(recognize(line), error, "{line}");
