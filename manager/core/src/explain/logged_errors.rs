@@ -117,8 +117,9 @@ const FOR_CLIENT_CERTIFICATE: &str = "get a client certificate that the server a
 const FOR_CLOCK: &str = "correct the clock of the task's node or of that server, as with timedatectl set-ntp true; if \
     both are right, the certificate was installed before its first day, so return to the previous one";
 const FOR_READ_TIMEOUT: &str = "repair the server that the failing page calls, or look at its provider's status page; \
-    if it is only slow, raise the program's timeout; if only large answers fail, the network drops large packets, so \
-    test the path's MTU on the task's node, with tracepath and that server's address";
+    if it is only slow, raise the program's timeout; if it accepts connections but never greets, it may now expect TLS, \
+    which openssl s_client shows; if only large answers fail, the network drops large packets, so test the path's MTU \
+    on the task's node, with tracepath and that server's address";
 const FOR_PRELOADED_LIBRARY: &str = "use an image that has that library, or correct shared_preload_libraries or \
     session_preload_libraries, and restart the database; the setting is in the service's command, in postgresql.conf, \
     or after ALTER SYSTEM in postgresql.auto.conf";
@@ -130,9 +131,9 @@ const FOR_MISSING_TABLESPACE: &str = "do not restart or restore the database yet
     its node, and fetch the directory to which the link in pg_tblspc leads with shoal cp; then put those files in a \
     volume, with their earlier owner, and mount it at that path";
 const FOR_API_REFUSAL: &str = "look up the status in the log, and that provider's notices: 404 or 410 means a wrong \
-    URL or a retired API, 402 an unpaid account, 405 often a redirect that has turned POST into GET, and 400 or 422 a \
-    request that it no longer accepts; then correct the account, the URL or the request; also check that its name \
-    resolves to that server, and not to another, such as this swarm";
+    URL or a retired API, 402 an unpaid account, 405 often a redirect that has turned POST into GET, 415 a wrong \
+    Content-Type, and 400 or 422 a request that it no longer accepts; then correct the account, the URL or the request; \
+    also check that its name resolves to that server, and not to another, such as this swarm";
 const FOR_UNFOLLOWED_REDIRECT: &str = "see with curl -i where the URL that it calls leads; if the API has moved, give \
     the program the new URL, and deploy it; if the redirect is a mistake or a loop, have that server's owner correct it";
 const FOR_MAIL_REFUSED: &str = "do what the mail server's reply in the log demands: that may be STARTTLS or a login \
