@@ -166,6 +166,9 @@ fn for_failed_start(tables: &Tables, task: &Task) -> String {
     steps.join(" ")
 }
 
+const FOR_SILENT_EXIT: &str = "If the log has no error, a shell script may have stopped at a command that fails \
+    silently, such as a grep without a match: add set -x to see which.";
+
 /// Returns the fix for a task that has failed after its container was created, and may need `servers`.
 pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, servers: &[&Service]) -> String {
     let name = &spec.name;
@@ -179,7 +182,8 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
         let mounted = if spec.task.container.mounts.is_empty() {
             ""
         } else {
-            "If the program is in a mount, check that it is there and executable. "
+            "If the program is in a mount, check that it is there and executable, and that findmnt -T shows no noexec for \
+             it on its node. "
         };
         let wildcard = if task.status.exit.is_some_and(|exit| exit.code == COMMAND_NOT_EXECUTABLE) {
             "If a wildcard matches too many files, pass their directory, or use find with xargs. "
@@ -215,7 +219,7 @@ pub(super) fn for_failed(tables: &Tables, spec: &ServiceSpec, task: &Task, serve
         );
     }
     if !was_stopped_by_worker(task) {
-        let advice = format!("{logs} {}", sentence(logged_errors::FOR_EXCEPTION));
+        let advice = format!("{logs} {} {FOR_SILENT_EXIT}", sentence(logged_errors::FOR_EXCEPTION));
         if servers.is_empty() {
             return advice;
         }
