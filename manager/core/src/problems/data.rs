@@ -355,11 +355,8 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
         owner = record.subject();
         check.subject = Some(data_subject(tables, service, &owner));
     }
-    let copy = if activity == Activity::Backup {
-        "backup"
-    } else {
-        "standby copy"
-    };
+    let is_backup = activity == Activity::Backup;
+    let copy = if is_backup { "backup" } else { "standby copy" };
     let has_succeeded = fault == Some(BackupFault::Warned);
     let has_failed = matches!(fault, Some(BackupFault::Failed | BackupFault::FailedEarly));
     let is_cancelled = fault == Some(BackupFault::Cancelled);
@@ -389,7 +386,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
         None
     } else if failure == Some(BackupFailure::FreezeLimit) {
         freeze_advice(&slot)
-    } else if activity == Activity::Backup {
+    } else if is_backup {
         repository_advice(&slot, record, uses_default)
     } else {
         None
@@ -401,7 +398,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     } else if is_cancelled {
         let opening = "To make it before the next one is due,";
         repetition_advice(record, opening).trim_start().to_owned()
-    } else if activity != Activity::Backup {
+    } else if !is_backup {
         let step = repair.or_else(|| remedy_in(&cause));
         format!("{} Shoal keeps trying.", step.as_deref().unwrap_or(SEE_STATUS))
     } else if let Some(repair) = repair {
@@ -409,6 +406,7 @@ fn add_copy_problem(check: &mut Check<'_>, service: &str, problem: CopyProblem<'
     } else {
         backup_advice(record, &cause, has_succeeded)
     };
+    let cause = sentence(cause.trim_end_matches('.'));
     let finding = check.add(Rule::DataCopyProblem, &title, &cause, &fix);
     let lacks_swarm_repository = service.is_empty() && failure == Some(BackupFailure::MissingRepository);
     if lacks_swarm_repository && let Some(advice) = for_missing_service_repositories(tables) {

@@ -1159,7 +1159,7 @@ fn a_missing_standby_copy_is_a_problem_of_its_stack() {
     assert_eq!(swarm.recorded(), [(Rule::DataCopyProblem, true)]);
     let problem = &swarm.records(false)[0].problem;
     assert_eq!(problem.title, "The standby copy of shop_db.1 is late or has failed");
-    assert!(problem.cause.starts_with("there is no standby copy"), "{problem:?}");
+    assert!(problem.cause.starts_with("There is no standby copy"), "{problem:?}");
     assert_eq!(problem.subject.stack.as_deref(), Some("shop"));
 }
 
