@@ -11,11 +11,14 @@ use std::time::Duration;
 use shoal_engine::{ExitInfo, LogRecord, read_log_end};
 use shoal_proto::model::{LoggedError, Timestamp};
 
-use self::phrases::recognize;
+use self::phrases::{is_of_departed_client, recognize};
 use crate::limits::{
     LOGGED_ERROR_AGE_MAX, LOGGED_ERROR_BYTES, LOGGED_ERROR_KEPT, LOGGED_ERROR_LAST_LINES, LOGGED_ERROR_REPEATS,
     LOGGED_ERROR_STEADY, ROUTINE_ERROR_MINUTES,
 };
+
+/// How Python begins a stack trace.
+const TRACEBACK: &[u8] = b"Traceback ";
 
 /// Returns the error that the container logged just before it failed. Blocks.
 pub(crate) fn before_exit(log: &Path, exit: &ExitInfo) -> Option<LoggedError> {
@@ -54,7 +57,7 @@ impl ErrorWatch {
         let mut errors = Vec::new();
         let records = read_log_end(log, LOGGED_ERROR_BYTES).unwrap_or_default();
         for (index, record) in records.iter().enumerate() {
-            if let Some(error) = recognize(&String::from_utf8_lossy(&record.line))
+            if let Some(error) = recognize_after(&records[..index], record)
                 && !is_handled_import(error, &records[index + 1..])
             {
                 errors.push((error, now.since(record.time)));
@@ -136,6 +139,20 @@ fn is_ended_burst(error: LoggedError, errors: &[(LoggedError, Duration)]) -> boo
     newest >= LOGGED_ERROR_STEADY && oldest < newest + LOGGED_ERROR_STEADY
 }
 
+/// Also recognizes the line that ends a traceback of Python, whose class can have any name, such as `queue.Full`.
+fn recognize_after(earlier: &[LogRecord], record: &LogRecord) -> Option<LoggedError> {
+    let line = String::from_utf8_lossy(&record.line);
+    if let Some(error) = recognize(&line) {
+        return Some(error);
+    }
+    if is_in_stack_trace(&record.line) || is_of_departed_client(&line) {
+        return None;
+    }
+    let mut of_stream = earlier.iter().rev().filter(|other| other.stream == record.stream);
+    let heading = of_stream.find(|other| !is_in_stack_trace(&other.line))?;
+    heading.line.starts_with(TRACEBACK).then_some(LoggedError::Exception)
+}
+
 /// Returns whether Python has caught the error of an import, as it does for an optional module. `later` follow its line.
 fn is_handled_import(error: LoggedError, later: &[LogRecord]) -> bool {
     let mut lines = later.iter().map(|record| record.line.trim_ascii());
@@ -147,10 +164,7 @@ fn is_handled_import(error: LoggedError, later: &[LogRecord]) -> bool {
 fn last_error(records: &[LogRecord]) -> Option<LoggedError> {
     let mut lines = records.iter().collect::<Vec<_>>();
     // Python names its final exception after a traceback, and only then flushes its earlier output.
-    if let Some(index) = records
-        .iter()
-        .rposition(|record| record.line.starts_with(b"Traceback "))
-    {
+    if let Some(index) = records.iter().rposition(|record| record.line.starts_with(TRACEBACK)) {
         lines.drain(..index);
         lines.retain(|record| record.stream == records[index].stream);
     }
@@ -213,6 +227,26 @@ mod tests {
         assert_eq!(last_error(&lines(of_node)), Some(LoggedError::QueryError));
         let wrapped = "TypeError: fetch failed\n    at main\n  [cause]: Error: getaddrinfo ENOTFOUND api\n}";
         assert_eq!(last_error(&lines(wrapped)), Some(LoggedError::NameLookup));
+    }
+
+    #[test]
+    fn the_end_of_a_traceback_is_an_exception_whatever_its_name() {
+        for (ending, expected) in [
+            (
+                "struct.error: 'H' format requires 0 <= number <= 65535",
+                Some(LoggedError::Exception),
+            ),
+            ("> GET / 200\nqueue.Full", Some(LoggedError::Exception)),
+            ("> GET / 200", None),
+            ("queue.Full\nGET / 500", None),
+            ("BrokenPipeError: [Errno 32] Broken pipe", None),
+        ] {
+            let records = lines(&format!(
+                "Traceback (most recent call last):\n  File \"app.py\"\n{ending}"
+            ));
+            let (last, earlier) = records.split_last().unwrap();
+            assert_eq!(recognize_after(earlier, last), expected, "{ending}");
+        }
     }
 
     #[test]

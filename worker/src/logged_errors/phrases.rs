@@ -842,7 +842,11 @@ pub(super) fn recognize(line: &str) -> Option<LoggedError> {
 /// Most languages print an exception's class before its message, and the name of such a class ends in one of two words.
 fn names_exception(line: &str) -> bool {
     let has_class = CLASS_ENDINGS.iter().any(|ending| line.contains(ending));
-    has_class && !DEPARTED_CLIENT.iter().any(|class| line.contains(class))
+    has_class && !is_of_departed_client(line)
+}
+
+pub(super) fn is_of_departed_client(line: &str) -> bool {
+    DEPARTED_CLIENT.iter().any(|class| line.contains(class))
 }
 
 /// Returns the part of a line that reports this error, with the name of what it concerns. It is much faster than
