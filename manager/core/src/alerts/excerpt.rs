@@ -57,6 +57,9 @@ const NOISY_PROPERTIES: [&str; 10] = [
 /// How Node.js and PHP begin the lines that surround any uncaught error.
 const CRASH_BOILERPLATE: [&str; 3] = ["Node.js v", "Error.captureStackTrace(", "Stack trace:"];
 
+/// Marks the lines with which nginx reports each step of its start and its stop.
+const NGINX_NOTICE: &str = " [notice] ";
+
 /// The last lines of a program's output, and its last errors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Excerpt {
@@ -113,7 +116,8 @@ impl Excerpt {
         let is_library_source = self.follows_library_frame && text.starts_with("    ");
         self.follows_library_frame = line.starts_with("File \"") && line.contains("/lib/python");
         let is_in_library = self.follows_library_frame || is_library_source || is_library_frame(&line);
-        if is_filler || is_in_library || is_crash_noise(&text) || is_successful_request(&text) {
+        let is_routine = is_successful_request(&text) || line.contains(NGINX_NOTICE);
+        if is_filler || is_in_library || is_crash_noise(&text) || is_routine {
             return;
         }
         // These traces begin with the failing line, which its callers must not displace.

@@ -350,6 +350,18 @@ fn successful_requests_and_underlines_are_not_quoted() {
 }
 
 #[test]
+fn the_stop_of_nginx_does_not_displace_its_last_request() {
+    let mut excerpt = Excerpt::default();
+    excerpt.push("GET / 400");
+    for worker in 1..10 {
+        excerpt.push(&format!(
+            "2026/01/02 03:04:05 [notice] 1#1: worker process {worker} exited with code 0"
+        ));
+    }
+    assert_eq!(excerpt.lines(), ["GET / 400"]);
+}
+
+#[test]
 fn a_server_that_has_quit_is_quoted_and_gets_another_restart_condition() {
     let mut swarm = Swarm::new();
     add_channel(&mut swarm, true);
