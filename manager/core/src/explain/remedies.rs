@@ -116,14 +116,16 @@ pub(crate) fn for_health_check(spec: &ServiceSpec, task: &Task) -> String {
     } else {
         ""
     };
-    let more_time = if task.status.was_healthy {
-        String::new()
+    let more_advice = if task.status.was_healthy {
+        "; if the program logs no error, it may hang in the work that its last line names, such as a message from a \
+         queue, so set that aside"
+            .to_owned()
     } else {
         longer_start(spec)
     };
     format!(
         "read the check's output with `shoal service ps --no-trunc {name}` and the program's with \
-         `shoal service logs {name}`, then fix the program or the check{key}{more_time}{recreate}"
+         `shoal service logs {name}`, then fix the program or the check{key}{more_advice}{recreate}"
     )
 }
 
