@@ -8,7 +8,7 @@ mod descriptions;
 use shoal_proto::model::{LoggedError, MountKind, SecretOrConfigTarget, ServiceMode, ServiceSpec, UpdateOrder};
 
 pub(crate) use self::descriptions::describe;
-use super::remedies::{fresh_container, in_compose_file, more_processes, up_command};
+use super::remedies::{deploy_again, fresh_container, in_compose_file, more_processes};
 use crate::names::{name_list, shell_word};
 use crate::store::mounts::{data_paths, local_mounts};
 
@@ -610,8 +610,8 @@ pub(crate) fn hidden_files(before: Option<&ServiceSpec>, after: &ServiceSpec, er
 fn for_missing_secret(spec: &ServiceSpec) -> String {
     let how = match spec.stack() {
         Some(_) => format!(
-            "list it under this service's secrets in the Compose file, and run `{}` in the project's directory",
-            up_command(spec)
+            "list it under this service's secrets in the Compose file, and {}",
+            deploy_again(spec)
         ),
         None => format!("run `shoal service update --secret-add NAME {}`", spec.name),
     };

@@ -168,6 +168,16 @@ pub(crate) fn up_command(spec: &ServiceSpec) -> &'static str {
     }
 }
 
+/// Returns the instruction to deploy the service's stack. The swarm does not know its files, so no command can be exact:
+/// without the user's options, one would deploy a second stack, or other files over this one.
+pub(crate) fn deploy_again(spec: &ServiceSpec) -> String {
+    format!(
+        "deploy stack {} again with its usual command and options, such as `{}` in the project's directory",
+        spec.stack().unwrap_or_default(),
+        up_command(spec)
+    )
+}
+
 /// Returns twice this many bytes, as a flag's value.
 pub(crate) fn doubled_size(bytes: u64) -> String {
     format!("{}M", bytes.div_ceil(1 << 20) * 2)

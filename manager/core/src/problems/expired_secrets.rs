@@ -4,7 +4,7 @@
 use shoal_proto::model::{SecretOrConfigKind, Service, Timestamp};
 
 use super::check::Check;
-use crate::explain::remedies::up_command;
+use crate::explain::remedies::deploy_again;
 use crate::limits::EXPIRY_SUSPECTED;
 use crate::names::utc;
 use crate::routes::Leaf;
@@ -29,10 +29,7 @@ pub(super) fn expired_certificate(check: &Check<'_>, service: &Service, onset: T
                 utc(leaf.not_after)
             );
             let release = match spec.stack() {
-                Some(_) => format!(
-                    "put it in that {kind}'s file, and run `{}` in the project's directory",
-                    up_command(spec)
-                ),
+                Some(_) => format!("put it in that {kind}'s file, and {}", deploy_again(spec)),
                 None => format!("run `shoal {kind} update {name} FILE`"),
             };
             return Some((

@@ -20,7 +20,7 @@ use super::task_fixes::RENAME_VOLUME;
 use crate::backups::warnings::{
     for_ended_backups, newly_shared_volume, shorter_retention, shorter_retention_in, weaker_copies,
 };
-use crate::explain::remedies::{in_compose_file, one_replica, up_command};
+use crate::explain::remedies::{deploy_again, in_compose_file, one_replica};
 use crate::labels::routes::effective_routes;
 use crate::names::name_list;
 use crate::predicates::update_state;
@@ -29,6 +29,8 @@ use crate::releases::replaced_volumes::replaced_volumes;
 use crate::releases::route_guards::{describe_reverted_guards, missing_routes, reverted_guards};
 use crate::store::Tables;
 use crate::volumes::default_backups;
+
+const DO_SOON: &str = "Do that soon, because what the service writes until then is not added to the earlier data.";
 
 /// Describes the removal of a service that had the last route of a probed host.
 pub(super) fn of_removal(tables: &Tables, removed: &Service, now: Timestamp) -> Option<Problem> {
@@ -48,9 +50,8 @@ pub(super) fn of_removal(tables: &Tables, removed: &Service, now: Timestamp) -> 
     let cause = format!("The visitors of {hosts} get errors, and its probe has ended.");
     let fix = match spec.stack() {
         Some(_) => format!(
-            "If that was a mistake, run `{}` in the project's directory. It uses the same volumes, unless they were \
-             removed too.",
-            up_command(spec)
+            "If that was a mistake, {}. It uses the same volumes, unless they were removed too.",
+            deploy_again(spec)
         ),
         None => "If that was a mistake, create the service again.".to_owned(),
     };
@@ -197,9 +198,8 @@ fn of_volumes(
         changes.join(". Also, ")
     );
     let fix = format!(
-        "If that was a mistake, undo that edit, and run `{}` in the project's directory. Do that soon, \
-         because what the service writes until then is not added to the earlier data.",
-        up_command(&service.spec)
+        "If that was a mistake, undo that edit, and {}. {DO_SOON}",
+        deploy_again(&service.spec)
     );
     Some(release_warning(service, now, &title, &cause, &fix))
 }
@@ -249,8 +249,8 @@ fn of_paths(
         revision.number, revision.stack
     );
     let fix = format!(
-        "If that was a mistake, correct the label {ROUTE}, and run `{}` in the project's directory.",
-        up_command(&service.spec)
+        "If that was a mistake, correct the label {ROUTE}, and {}.",
+        deploy_again(&service.spec)
     );
     Some(release_warning(service, now, &title, &cause, &fix))
 }

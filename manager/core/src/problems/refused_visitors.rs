@@ -18,7 +18,7 @@ use shoal_syntax::text;
 use super::check::{problem, release_warning};
 use super::lost_hosts::is_served;
 use super::swarm::swarm_subject;
-use crate::explain::remedies::up_command;
+use crate::explain::remedies::deploy_again;
 use crate::labels::routes::effective_routes;
 use crate::names::name_list;
 use crate::routes::{
@@ -42,7 +42,7 @@ pub(super) fn of_routes(tables: &Tables, before: &ServiceSpec, service: &Service
 /// Continues an instruction to change a label.
 fn and_deploy(spec: &ServiceSpec) -> String {
     match spec.stack() {
-        Some(_) => format!(", and run `{}` in the project's directory", up_command(spec)),
+        Some(_) => format!(", and {}", deploy_again(spec)),
         None => " with shoal service update".to_owned(),
     }
 }

@@ -8,7 +8,7 @@ use shoal_proto::model::{SecretOrConfigKind, Service, ServiceSpec, StackRevision
 use shoal_syntax::label::ROUTE_BASIC_AUTH;
 
 use super::task_fixes::is_safe_to_paste;
-use crate::explain::remedies::up_command;
+use crate::explain::remedies::{deploy_again, up_command};
 use crate::limits::SIDE_EFFECTS_NAMED_MAX;
 use crate::named_hosts::{hosts, is_unresolved};
 use crate::releases::{RestoredSpecs, lost_access_guard, other_server, second_writer, side_effects};
@@ -271,8 +271,8 @@ fn without_rollback(tables: &Tables, current: &ServiceSpec, earlier: Option<&Ser
     let name = &current.name;
     let by_hand = if current.stack().is_some() {
         format!(
-            "correct the release in the project's files, and run `{}`",
-            up_command(current)
+            "correct the release in the project's files, and {}",
+            deploy_again(current)
         )
     } else {
         format!("correct the other changes of {name}")
