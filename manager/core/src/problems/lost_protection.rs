@@ -7,8 +7,8 @@
 //! and no open problem.
 
 use shoal_proto::model::{
-    Cluster, Mount, MountKind, Problem, RevisionOrigin, RevisionState, Route, Rule, Service, ServiceSpec, Severity,
-    StackRevision, Timestamp, UpdateState,
+    Cluster, FailureAction, Mount, MountKind, Problem, RevisionOrigin, RevisionState, Route, Rule, Service,
+    ServiceSpec, Severity, StackRevision, Timestamp, UpdateState,
 };
 use shoal_syntax::label::{BACKUP_KEEP, BACKUP_SCHEDULE, BACKUP_SERVICES_TO, ROUTE, SCHEDULE, STOPPED};
 
@@ -25,7 +25,7 @@ use crate::labels::routes::effective_routes;
 use crate::names::name_list;
 use crate::predicates::update_state;
 use crate::reconcile::job::is_scaled_to_zero;
-use crate::releases::replaced_volumes::replaced_volumes;
+use crate::releases::replaced_volumes::{remount_command, replaced_volumes, tells_of_loss};
 use crate::releases::route_guards::{describe_reverted_guards, missing_routes, reverted_guards};
 use crate::store::Tables;
 use crate::volumes::default_backups;
@@ -83,31 +83,51 @@ fn of_lost_data(tables: &Tables, before: &Service, after: &Service, now: Timesta
     if before.spec.task == after.spec.task || is_automatic_rollback(before, after) {
         return None;
     }
-    let changes = replaced_volumes(&before.spec, &after.spec);
-    if changes.is_empty() || was_last_changed_by_release(tables, after) || undoes_announced_loss(tables, before, after)
-    {
+    if replaced_volumes(&before.spec, &after.spec).is_empty() || was_last_changed_by_release(tables, after) {
+        return None;
+    }
+    let earlier = without_repairs(tables, before, after)?;
+    let changes = replaced_volumes(&earlier, &after.spec);
+    if changes.is_empty() {
         return None;
     }
     let name = &after.spec.name;
     let title = format!("Service {name} no longer has its earlier data");
-    let cause = format!("Since its last update, {}.", changes.join(". Also, "));
-    let fix = format!(
-        "If that was a mistake, run `shoal service rollback {name}`. Do that soon, because what the service writes \
-         until then is not added to the earlier data. A rollback undoes only the latest update, so if there has been \
-         another, use the option --mount-add or --env-add of shoal service update instead."
-    );
+    let mut cause = format!("Since its last update, {}.", changes.join(". Also, "));
+    if after.spec.update.failure_action == FailureAction::Rollback {
+        cause += " If a message follows that this update was rolled back, it has that data again.";
+    }
+    let fix = match remount_command(&earlier, &after.spec) {
+        Some(command) => format!("If that was a mistake, run `{command}`. {DO_SOON}"),
+        None => format!(
+            "If that was a mistake, run `shoal service rollback {name}`. {DO_SOON} If the service has been updated or \
+             scaled since, use the option --mount-add or --env-add of shoal service update instead."
+        ),
+    };
     Some(release_warning(after, now, &title, &cause, &fix))
 }
 
-/// Returns whether an event has reported the opposite change of the service's volumes.
-fn undoes_announced_loss(tables: &Tables, before: &Service, after: &Service) -> bool {
-    let Some(opposite) = replaced_volumes(&after.spec, &before.spec).into_iter().next() else {
-        return false;
-    };
-    tables.problem_records().any(|record| {
-        let problem = &record.problem;
-        problem.subject.service == after.spec.name && problem.cause.contains(&opposite)
-    })
+/// Returns the earlier spec without the mounts that give way to a volume whose loss has been announced. Returns `None`
+/// if the whole update undoes an announced one.
+fn without_repairs(tables: &Tables, before: &Service, after: &Service) -> Option<ServiceSpec> {
+    let id = after.id.to_string();
+    let records = tables
+        .problem_records()
+        .filter(|record| record.problem.subject.id == id);
+    let announced: Vec<&str> = records.map(|record| record.problem.cause.as_str()).collect();
+    let is_announced = |clause: &String| announced.iter().any(|cause| cause.contains(clause));
+    let opposite = replaced_volumes(&after.spec, &before.spec);
+    let has_same_extent = opposite.len() == replaced_volumes(&before.spec, &after.spec).len();
+    if has_same_extent && opposite.iter().all(is_announced) {
+        return None;
+    }
+    let mut earlier = before.spec.clone();
+    for mount in &after.spec.task.container.mounts {
+        if announced.iter().any(|cause| tells_of_loss(cause, mount)) {
+            earlier.task.container.mounts.retain(|old| old.target != mount.target);
+        }
+    }
+    Some(earlier)
 }
 
 /// A release that does not wait for its updates has ended before them, and has had its own events.

@@ -6,6 +6,7 @@ use shoal_proto::model::{Mount, MountKind, ServiceSpec};
 use shoal_syntax::label::FILL_FROM;
 
 use super::postgres_data::{follows_mount, moved_data};
+use crate::names::shell_word;
 use crate::store::mounts::{is_per_task, written_volumes};
 
 /// Returns one clause for each such volume. If there is none, the data may have left its volume instead.
@@ -62,6 +63,36 @@ pub(crate) fn replaced_volumes(before: &ServiceSpec, after: &ServiceSpec) -> Vec
         changes.extend(moved_data(before, after));
     }
     changes
+}
+
+/// Returns whether the text has a clause of [`replaced_volumes`] by which the service has lost this mount's volume.
+pub(crate) fn tells_of_loss(text: &str, mount: &Mount) -> bool {
+    named_volume(mount).is_some_and(|name| {
+        text.contains(&format!(" in place of {name}, "))
+            || text.contains(&format!("no longer gets the volume {name} at "))
+    })
+}
+
+/// Returns the command that gives the service its earlier volumes again, whatever updates follow. Returns `None` if
+/// more than plain mounts has changed.
+pub(crate) fn remount_command(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
+    let old = &before.task.container;
+    let new = &after.task.container;
+    let mut flags = String::new();
+    for mount in old.mounts.iter().filter(|mount| !new.mounts.contains(mount)) {
+        let MountKind::Volume { options, .. } = &mount.kind else {
+            return None;
+        };
+        let name = named_volume(mount)?;
+        let has_options = options.subpath.is_some() || !options.driver_options.is_empty();
+        let needs_quotes = shell_word(name) != name || shell_word(&mount.target) != mount.target;
+        if has_options || needs_quotes {
+            return None;
+        }
+        flags += &format!(" --mount-add src={name},dst={}", mount.target);
+    }
+    let is_enough = !flags.is_empty() && old.env == new.env;
+    is_enough.then(|| format!("shoal service update{flags} {}", after.name))
 }
 
 fn volume_name(mount: &Mount) -> Option<&str> {

@@ -89,7 +89,10 @@ fn warnings_after(pause: u64, edits: &[fn(&mut ServiceSpec)]) -> Vec<String> {
     let mut events = swarm.records(true);
     events.retain(|event| event.problem.severity == Severity::Warning);
     for event in &events {
-        assert!(event.problem.fix.contains("`shoal service rollback web`"), "{event:?}");
+        assert!(
+            event.problem.fix.contains("`shoal service update --mount-add src="),
+            "{event:?}"
+        );
     }
     events.iter().map(|event| event.problem.cause.clone()).collect()
 }
@@ -119,6 +122,25 @@ fn an_update_that_takes_a_volume_away_gives_one_message_and_its_repair_none() {
     let causes = warnings_after(60, &[mistype, restart, correct]);
     assert_eq!(causes.len(), 1, "{causes:#?}");
     assert!(causes[0].contains("gets the volume dta"), "{causes:#?}");
+
+    let mistype_again = |spec: &mut ServiceSpec| name_volume(spec, "dat");
+    let causes = warnings_after(60, &[mistype, mistype_again, correct]);
+    assert_eq!(causes.len(), 2, "{causes:#?}");
+
+    let add_uploads = |spec: &mut ServiceSpec| {
+        let uploads = Mount::new(spec.task.container.mounts[0].kind.clone(), "/uploads");
+        spec.task.container.mounts.insert(0, uploads);
+        name_volume(spec, "uploads");
+        spec.task.container.mounts.reverse();
+    };
+    let correct_and_drop_uploads = |spec: &mut ServiceSpec| {
+        name_volume(spec, "data");
+        spec.task.container.mounts.truncate(1);
+    };
+    let causes = warnings_after(60, &[add_uploads, mistype, correct_and_drop_uploads]);
+    assert_eq!(causes.len(), 2, "{causes:#?}");
+    let is_about_uploads = |cause: &String| cause.contains("volume uploads") && !cause.contains("dta");
+    assert!(causes.iter().any(is_about_uploads), "{causes:#?}");
 }
 
 #[test]
