@@ -93,6 +93,8 @@ pub(crate) struct Progress {
     failures: BTreeMap<TaskPosition, BTreeSet<String>>,
     /// The first run of a scheduled job that was seen with a task of the current spec.
     awaited_run: Option<AwaitedRun>,
+    /// The `ForceUpdate` with which the forced run of a scheduled job was requested.
+    queued_run: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -139,6 +141,7 @@ impl Progress {
             already_ended: None,
             failures: BTreeMap::new(),
             awaited_run: None,
+            queued_run: None,
         }
     }
 
@@ -181,6 +184,7 @@ impl Progress {
         lines.extend(task_lines(poll, &counts));
         if let Some(verdict) = self
             .update_verdict(poll)
+            .or_else(|| self.withdrawn_run_verdict(poll))
             .or_else(|| self.overtaken_run_verdict(poll))
             .or_else(|| job_verdict(poll, &counts, self.goal))
         {
@@ -221,6 +225,28 @@ impl Progress {
         }
     }
 
+    /// Returns a failure if a forced run has waited for an earlier one, and a change of the job has withdrawn it.
+    fn withdrawn_run_verdict(&mut self, poll: &ServicePoll) -> Option<Verdict> {
+        let job = &poll.service;
+        if self.goal != Goal::ForcedUpdate || self.awaited_run.is_some() {
+            return None;
+        }
+        let force_update = job.spec.task_template.force_update;
+        let may_run = desired_tasks(job, 0) != Some(0);
+        let Some(requested) = self.queued_run else {
+            let is_scheduled = job.job_status.as_ref()?.next_execution.is_some();
+            if is_scheduled && may_run {
+                self.queued_run = Some(force_update);
+            }
+            return None;
+        };
+        if may_run && force_update >= requested {
+            return None;
+        }
+        let reason = "the job was stopped, scaled to 0 or rolled back before this run could begin".to_owned();
+        Some(Verdict::RunFailed { reason })
+    }
+
     /// Returns the verdict once another run has followed the awaited run of a scheduled job, or the job has been scaled.
     /// A job whose runs follow each other without a gap never waits for its next run.
     fn overtaken_run_verdict(&mut self, poll: &ServicePoll) -> Option<Verdict> {
@@ -238,8 +264,10 @@ impl Progress {
         // Later runs have pushed the result out of a short history.
         if tasks.is_empty() {
             self.awaited_run = None;
-            let reason =
-                format!("the run's result is unknown, because a later run has removed it: raise {SCHEDULE_HISTORY}");
+            let reason = format!(
+                "the run's result is unknown, because a later run has removed it: if the job is still scheduled, raise \
+                 {SCHEDULE_HISTORY}"
+            );
             return is_forced.then_some(Verdict::RunFailed { reason });
         }
         let was_scaled = desired_tasks(&run.job, 0) != desired_tasks(&poll.service, 0);

@@ -445,6 +445,33 @@ fn a_forced_run_is_judged_although_the_next_one_follows_at_once() {
 }
 
 #[test]
+fn a_queued_forced_run_fails_if_it_is_withdrawn() {
+    let poll_with = |force_update, completions| {
+        let mut service = Service::default();
+        service.spec.task_template.force_update = force_update;
+        service.spec.mode.replicated_job = Some(ReplicatedJob {
+            total_completions: Some(completions),
+            ..ReplicatedJob::default()
+        });
+        service.job_status = Some(JobStatus {
+            next_execution: Some(Timestamp::default()),
+            ..JobStatus::default()
+        });
+        poll_of(service, Vec::new())
+    };
+    for (force_update, completions, is_withdrawn) in [(1, 1, false), (2, 1, false), (0, 1, true), (1, 0, true)] {
+        let mut progress = Progress::new(Goal::ForcedUpdate);
+        assert_eq!(progress.observe(seconds(0), &poll_with(1, 1)).1, Verdict::Wait);
+        let (_, verdict) = progress.observe(seconds(1), &poll_with(force_update, completions));
+        assert_eq!(
+            matches!(verdict, Verdict::RunFailed { .. }),
+            is_withdrawn,
+            "{verdict:?}"
+        );
+    }
+}
+
+#[test]
 fn many_tasks_show_only_the_total() {
     let (lines, _) = Progress::new(Goal::Update).observe(seconds(0), &poll_of(service(21), Vec::new()));
     assert_eq!(render(&lines), "overall progress: 0 out of 21 tasks None\n");
