@@ -102,11 +102,15 @@ pub(super) const COMMAND_NOT_EXECUTABLE: i32 = 126;
 /// A shell's exit code if it does not find a program.
 pub(super) const COMMAND_NOT_FOUND: i32 = 127;
 
+/// The exit code after SIGKILL.
+const COMMAND_KILLED: i32 = 137;
+
 /// Describes the failure of a service's command without its output.
 pub(super) fn describe_command_exit(code: i32) -> String {
     let meaning = match code {
         COMMAND_NOT_EXECUTABLE => ", so its program is not executable",
         COMMAND_NOT_FOUND => ", so a program that it needs was not found",
+        COMMAND_KILLED => ", so it was killed, as by a restart of its task or for lack of memory",
         _ => "",
     };
     format!("The service's shoal.backup.command or shoal.snapshot.command exited with code {code}{meaning}.")
