@@ -221,7 +221,10 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
         ],
     ),
     (LoggedError::StatementLimit, &["more than max_prepared_stmt_count"]),
-    (LoggedError::FullTable, &["the table '*' is full"]),
+    (
+        LoggedError::FullTable,
+        &["the table '*' is full", "tables can have at most *columns"],
+    ),
     (
         LoggedError::LostSetup,
         &[

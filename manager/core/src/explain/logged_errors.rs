@@ -131,9 +131,10 @@ const FOR_MISSING_TABLESPACE: &str = "do not restart or restore the database yet
     its node, and fetch the directory to which the link in pg_tblspc leads with shoal cp; then put those files in a \
     volume, with their earlier owner, and mount it at that path";
 const FOR_API_REFUSAL: &str = "look up the status in the log, and that provider's notices: 404 or 410 means a wrong \
-    URL or a retired API, 402 an unpaid account, 405 often a redirect that has turned POST into GET, 415 a wrong \
-    Content-Type, and 400 or 422 a request that it no longer accepts; then correct the account, the URL or the request; \
-    also check that its name resolves to that server, and not to another, such as this swarm";
+    URL or a retired API, 402 an unpaid account, 405 often a redirect that has turned POST into GET, 413 or 414 a \
+    request to split into smaller ones, 415 a wrong Content-Type, and 400 or 422 a request that it no longer accepts; \
+    then correct the account, the URL or the request; also check that its name resolves to that server, and not to \
+    another, such as this swarm";
 const FOR_UNFOLLOWED_REDIRECT: &str = "see with curl -i where the URL that it calls leads; if the API has moved, give \
     the program the new URL, and deploy it; if the redirect is a mistake or a loop, have that server's owner correct it";
 const FOR_MAIL_REFUSED: &str = "do what the mail server's reply in the log demands: that may be STARTTLS or a login \
@@ -147,7 +148,8 @@ const FOR_DATABASE_TLS: &str = "if the database has had TLS before, and still ha
     setting ssl on again; without them PostgreSQL does not start, so otherwise give it those first, or relax the \
     program's sslmode if their network is trusted";
 const FOR_QUERY_ERROR: &str = "read that error; if the code has not changed, undo the last change of the database's \
-    settings, schema or data that it concerns; restore a backup only if it says that files are damaged or missing";
+    settings, schema or data that it concerns; if there was none, the data or the date has passed a limit, so adapt the \
+    failing command or its table; restore a backup only if it says that files are damaged or missing";
 const FOR_MISSING_PARTITION: &str = "create the partition for the row that the database's log shows, with CREATE TABLE \
     ... PARTITION OF; then repair the job that should create partitions in advance";
 const FOR_DATABASE_NOT_READY: &str = "read the database's log: wait if it loads or recovers its data; if it keeps \
@@ -156,8 +158,9 @@ const FOR_DATABASE_LIMIT: &str = "make the query or the value smaller, or raise 
     service's command if that has it, and otherwise with ALTER SYSTEM and a reload or a restart of PostgreSQL, or in \
     MySQL with SET GLOBAL, which lasts only until its next restart; if the stack is too deep, correct the function or \
     trigger that calls itself";
-const FOR_FULL_TABLE: &str = "free space on the database's disk; if the table has the MEMORY engine, delete its old \
-    rows, or raise max_heap_table_size and then run ALTER TABLE NAME ENGINE=MEMORY";
+const FOR_FULL_TABLE: &str = "if it has too many columns, PostgreSQL counts the dropped ones too, so copy its rows to a \
+    new table; if it has the MEMORY engine, delete its old rows, or raise max_heap_table_size and then run ALTER TABLE \
+    NAME ENGINE=MEMORY; otherwise free space on the database's disk";
 const FOR_SAVE_FAILED: &str = "read in Redis's log why it cannot save, and correct the space, the owner or the path of \
     its data directory; then run BGSAVE in redis-cli; a restart of Redis loses its data, unless that or an export has \
     succeeded";

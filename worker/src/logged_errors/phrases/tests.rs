@@ -291,6 +291,10 @@ fn a_vague_phrase_yields_to_a_precise_one() {
             "ERR The ID specified in XADD is equal or smaller than the target stream top item",
             Some(LoggedError::DuplicateKey),
         ),
+        (
+            "psycopg2.errors.TooManyColumns: tables can have at most 1600 columns",
+            Some(LoggedError::FullTable),
+        ),
         (r#"FATAL:  invalid value for parameter "TimeZone": "Europe/Kyev""#, None),
     ] {
         assert_eq!(recognize(line), error, "{line}");
