@@ -8,14 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use shoal_api::types::{Service, ServiceMode, Task, TaskState, UpdateState, Version};
+use shoal_api::types::{Service, ServiceMode, ServiceSpec, Task, TaskState, UpdateState, Version};
 use shoal_client::limits::{FAILURES_MAX, STABLE_FOR};
 use shoal_client::services::is_stopped;
 use shoal_console::error::daemon_text;
 use shoal_console::human::{ellipsis, short_id};
 use shoal_console::screen::{COUNTDOWN, Line};
 use shoal_syntax::human::counted;
-use shoal_syntax::label::SCHEDULE_HISTORY;
+use shoal_syntax::label::{SCHEDULE, SCHEDULE_HISTORY};
 use shoal_syntax::reason::UpdateReason;
 
 use crate::limits::{PROGRESS_ERROR_WIDTH, PROGRESS_LINES_MAX};
@@ -35,12 +35,28 @@ pub(crate) struct ServicePoll {
 pub(crate) enum Goal {
     /// Reach the spec that was sent.
     Update,
-    /// Like `Update`, and the run of a scheduled job that it starts must succeed.
-    ForcedUpdate,
+    /// Like `Update`, and the run of a scheduled job that it starts must succeed. It has the sent `ForceUpdate`.
+    ForcedRun(u64),
     /// Like `Update`, without the monitor period.
     Start,
     /// Return to the previous spec, so a completed rollback is a success.
     Rollback,
+}
+
+impl Goal {
+    /// Returns the goal of an update with `--force`. A job that is stopped or scaled to 0 skips the run.
+    pub(crate) fn of_forced_update(spec: &ServiceSpec) -> Self {
+        let completions = spec.mode.replicated_job.as_ref().and_then(|job| job.total_completions);
+        if spec.labels.contains_key(SCHEDULE) && !is_stopped(spec) && completions != Some(0) {
+            Self::ForcedRun(spec.task_template.force_update)
+        } else {
+            Self::Update
+        }
+    }
+
+    fn is_forced_run(self) -> bool {
+        matches!(self, Self::ForcedRun(_))
+    }
 }
 
 /// The outcome of one poll.
@@ -93,8 +109,6 @@ pub(crate) struct Progress {
     failures: BTreeMap<TaskPosition, BTreeSet<String>>,
     /// The first run of a scheduled job that was seen with a task of the current spec.
     awaited_run: Option<AwaitedRun>,
-    /// The `ForceUpdate` with which the forced run of a scheduled job was requested.
-    queued_run: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -141,7 +155,6 @@ impl Progress {
             already_ended: None,
             failures: BTreeMap::new(),
             awaited_run: None,
-            queued_run: None,
         }
     }
 
@@ -152,7 +165,7 @@ impl Progress {
 
     /// Returns whether a forced run has been seen. It continues with its own spec if the job is updated again.
     pub(crate) fn follows_forced_run(&self) -> bool {
-        self.goal == Goal::ForcedUpdate && self.awaited_run.is_some()
+        self.goal.is_forced_run() && self.awaited_run.is_some()
     }
 
     /// Processes one poll. `now` is measured from any fixed point in time.
@@ -225,25 +238,22 @@ impl Progress {
         }
     }
 
-    /// Returns a failure if a forced run has waited for an earlier one, and a change of the job has withdrawn it.
-    fn withdrawn_run_verdict(&mut self, poll: &ServicePoll) -> Option<Verdict> {
-        let job = &poll.service;
-        if self.goal != Goal::ForcedUpdate || self.awaited_run.is_some() {
-            return None;
-        }
-        let force_update = job.spec.task_template.force_update;
-        let may_run = desired_tasks(job, 0) != Some(0);
-        let Some(requested) = self.queued_run else {
-            let is_scheduled = job.job_status.as_ref()?.next_execution.is_some();
-            if is_scheduled && may_run {
-                self.queued_run = Some(force_update);
-            }
+    /// Returns a failure if the job has changed so that its forced run, which may wait for an earlier one, cannot begin.
+    fn withdrawn_run_verdict(&self, poll: &ServicePoll) -> Option<Verdict> {
+        let Goal::ForcedRun(requested) = self.goal else {
             return None;
         };
-        if may_run && force_update >= requested {
+        if self.awaited_run.is_some() {
             return None;
         }
-        let reason = "the job was stopped, scaled to 0 or rolled back before this run could begin".to_owned();
+        let reason = if poll.service.spec.task_template.force_update < requested {
+            "the job was rolled back before this run began, and runs with its earlier spec instead"
+        } else if desired_tasks(&poll.service, 0) == Some(0) {
+            "the job was stopped or scaled to 0 before this run began; the run may still begin if that is undone"
+        } else {
+            return None;
+        };
+        let reason = reason.to_owned();
         Some(Verdict::RunFailed { reason })
     }
 
@@ -260,7 +270,7 @@ impl Progress {
         }
         let run = self.awaited_run.as_ref()?;
         let tasks = tasks_of(run.iteration);
-        let is_forced = self.goal == Goal::ForcedUpdate;
+        let is_forced = self.goal.is_forced_run();
         // Later runs have pushed the result out of a short history.
         if tasks.is_empty() {
             self.awaited_run = None;
@@ -401,9 +411,9 @@ fn job_verdict(poll: &ServicePoll, counts: &TaskCounts<'_>, goal: Goal) -> Optio
         let is_in_progress = matches!(update_state(service), None | Some(UpdateState::Updating));
         if !is_in_progress && job.next_execution.is_some() {
             let message = update_message(service);
-            let is_failure = |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+            let is_failure = |task: &Task| task.status.state > TaskState::Complete;
             let has_failed = !counts.has_all() && poll.tasks.iter().any(is_failure);
-            if goal == Goal::ForcedUpdate && has_failed {
+            if goal.is_forced_run() && has_failed {
                 return Some(Verdict::Failed { reason: message });
             }
             return Some(Verdict::Scheduled { message });

@@ -109,7 +109,7 @@ pub(crate) async fn update(args: UpdateArgs, client: &Client) -> Result<u8, Erro
     let goal = if args.rollback {
         Goal::Rollback
     } else if args.force {
-        Goal::ForcedUpdate
+        Goal::of_forced_update(&spec)
     } else {
         Goal::Update
     };

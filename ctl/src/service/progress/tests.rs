@@ -352,8 +352,9 @@ fn a_job_between_two_runs_is_not_waited_for() {
     );
     service.update_status = Some(status(UpdateState::Completed));
     for (goal, state, fails) in [
-        (Goal::ForcedUpdate, TaskState::Failed, true),
-        (Goal::ForcedUpdate, TaskState::Complete, false),
+        (Goal::ForcedRun(0), TaskState::Failed, true),
+        (Goal::ForcedRun(0), TaskState::Shutdown, true),
+        (Goal::ForcedRun(0), TaskState::Complete, false),
         (Goal::Update, TaskState::Failed, false),
     ] {
         let poll = poll_of(service.clone(), vec![task(0, state)]);
@@ -393,7 +394,7 @@ fn a_forced_run_is_judged_although_the_next_one_follows_at_once() {
         poll_of(service, tasks)
     };
     let verdict_after = |state| {
-        let mut progress = Progress::new(Goal::ForcedUpdate);
+        let mut progress = Progress::new(Goal::ForcedRun(0));
         let (_, first) = progress.observe(seconds(0), &poll_with(&[TaskState::Running]));
         assert_eq!(first, Verdict::Wait);
         progress.observe(seconds(1), &poll_with(&[state, TaskState::Running])).1
@@ -403,13 +404,13 @@ fn a_forced_run_is_judged_although_the_next_one_follows_at_once() {
     assert!(matches!(verdict_after(TaskState::Failed), Verdict::RunFailed { .. }));
     assert!(matches!(verdict_after(TaskState::Shutdown), Verdict::RunFailed { .. }));
 
-    let mut overlapping = Progress::new(Goal::ForcedUpdate);
+    let mut overlapping = Progress::new(Goal::ForcedRun(0));
     overlapping.observe(seconds(0), &poll_with(&[TaskState::Running]));
     let later_success = poll_with(&[TaskState::Running, TaskState::Complete]);
     assert_eq!(overlapping.observe(seconds(1), &later_success).1, Verdict::AwaitsRun);
     assert!(overlapping.follows_forced_run());
 
-    let mut scaled = Progress::new(Goal::ForcedUpdate);
+    let mut scaled = Progress::new(Goal::ForcedRun(0));
     scaled.observe(seconds(0), &poll_with(&[TaskState::Running]));
     let mut verdict_at_zero = |state| {
         let mut poll = poll_with(&[state]);
@@ -436,7 +437,7 @@ fn a_forced_run_is_judged_although_the_next_one_follows_at_once() {
     assert_eq!(run_failure(&pair, &[&failed, &retried, &other]), None);
     assert!(run_failure(&pair, &[&failed, &other]).unwrap().contains("failed"));
 
-    let mut progress = Progress::new(Goal::ForcedUpdate);
+    let mut progress = Progress::new(Goal::ForcedRun(0));
     progress.observe(seconds(0), &poll_with(&[TaskState::Running]));
     let mut without_history = poll_with(&[TaskState::Complete, TaskState::Running]);
     without_history.tasks.remove(0);
@@ -460,8 +461,7 @@ fn a_queued_forced_run_fails_if_it_is_withdrawn() {
         poll_of(service, Vec::new())
     };
     for (force_update, completions, is_withdrawn) in [(1, 1, false), (2, 1, false), (0, 1, true), (1, 0, true)] {
-        let mut progress = Progress::new(Goal::ForcedUpdate);
-        assert_eq!(progress.observe(seconds(0), &poll_with(1, 1)).1, Verdict::Wait);
+        let mut progress = Progress::new(Goal::ForcedRun(1));
         let (_, verdict) = progress.observe(seconds(1), &poll_with(force_update, completions));
         assert_eq!(
             matches!(verdict, Verdict::RunFailed { .. }),
