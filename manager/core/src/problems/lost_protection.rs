@@ -25,10 +25,12 @@ use crate::labels::routes::effective_routes;
 use crate::names::name_list;
 use crate::predicates::update_state;
 use crate::reconcile::job::is_scaled_to_zero;
-use crate::releases::replaced_volumes::{remount_command, replaced_volumes, tells_of_loss};
+use crate::releases::replaced_volumes::{remount_command, replaced_volumes, volume_lost_at, volume_name};
 use crate::releases::route_guards::{describe_reverted_guards, missing_routes, reverted_guards};
 use crate::store::Tables;
 use crate::volumes::default_backups;
+
+const LACKS_DATA: &str = "no longer has its earlier data";
 
 const DO_SOON: &str = "Do that soon, because what the service writes until then is not added to the earlier data.";
 
@@ -86,16 +88,27 @@ fn of_lost_data(tables: &Tables, before: &Service, after: &Service, now: Timesta
     if replaced_volumes(&before.spec, &after.spec).is_empty() || was_last_changed_by_release(tables, after) {
         return None;
     }
-    let earlier = without_repairs(tables, before, after)?;
+    let announced = announced_losses(tables, after);
+    let earlier = without_repairs(&announced, before, after)?;
     let changes = replaced_volumes(&earlier, &after.spec);
     if changes.is_empty() {
         return None;
     }
     let name = &after.spec.name;
-    let title = format!("Service {name} no longer has its earlier data");
+    let title = format!("Service {name} {LACKS_DATA}");
     let mut cause = format!("Since its last update, {}.", changes.join(". Also, "));
     if after.spec.update.failure_action == FailureAction::Rollback {
         cause += " If a message follows that this update was rolled back, it has that data again.";
+    }
+    for mount in &earlier.task.container.mounts {
+        if let Some(first) = first_lost_at(&announced, mount)
+            && volume_name(mount) != Some(first)
+        {
+            cause += &format!(
+                " Before an earlier update, it had the volume {first} at {}; if that has its data, mount that instead.",
+                mount.target
+            );
+        }
     }
     let fix = match remount_command(&earlier, &after.spec) {
         Some(command) => format!("If that was a mistake, run `{command}`. {DO_SOON}"),
@@ -107,14 +120,23 @@ fn of_lost_data(tables: &Tables, before: &Service, after: &Service, now: Timesta
     Some(release_warning(after, now, &title, &cause, &fix))
 }
 
-/// Returns the earlier spec without the mounts that give way to a volume whose loss has been announced. Returns `None`
-/// if the whole update undoes an announced one.
-fn without_repairs(tables: &Tables, before: &Service, after: &Service) -> Option<ServiceSpec> {
-    let id = after.id.to_string();
-    let records = tables
-        .problem_records()
-        .filter(|record| record.problem.subject.id == id);
-    let announced: Vec<&str> = records.map(|record| record.problem.cause.as_str()).collect();
+/// Returns the causes of the stored events about the service's lost data, oldest first.
+fn announced_losses<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a str> {
+    let id = service.id.to_string();
+    let mut losses: Vec<&Problem> = tables.problem_records().map(|record| &record.problem).collect();
+    losses.retain(|problem| problem.subject.id == id && problem.title.ends_with(LACKS_DATA));
+    losses.sort_by_key(|problem| problem.since);
+    losses.into_iter().map(|problem| problem.cause.as_str()).collect()
+}
+
+/// After several mistakes, the first volume that was lost at the mount's path has the data.
+fn first_lost_at<'a>(announced: &[&'a str], mount: &Mount) -> Option<&'a str> {
+    announced.iter().find_map(|cause| volume_lost_at(cause, &mount.target))
+}
+
+/// Returns the earlier spec without the mounts that give way to the volume that was first lost there. Returns `None` if
+/// the whole update undoes an announced one.
+fn without_repairs(announced: &[&str], before: &Service, after: &Service) -> Option<ServiceSpec> {
     let is_announced = |clause: &String| announced.iter().any(|cause| cause.contains(clause));
     let opposite = replaced_volumes(&after.spec, &before.spec);
     let has_same_extent = opposite.len() == replaced_volumes(&before.spec, &after.spec).len();
@@ -123,7 +145,7 @@ fn without_repairs(tables: &Tables, before: &Service, after: &Service) -> Option
     }
     let mut earlier = before.spec.clone();
     for mount in &after.spec.task.container.mounts {
-        if announced.iter().any(|cause| tells_of_loss(cause, mount)) {
+        if first_lost_at(announced, mount).is_some_and(|first| volume_name(mount) == Some(first)) {
             earlier.task.container.mounts.retain(|old| old.target != mount.target);
         }
     }
@@ -210,7 +232,7 @@ fn of_volumes(
     if is_repair(tables, revision, &service.spec, loses_volume) || follows_device(tables, revision, before, service) {
         return None;
     }
-    let title = format!("Service {name} no longer has its earlier data");
+    let title = format!("Service {name} {LACKS_DATA}");
     let cause = format!(
         "Since revision {} of stack {}, {}.",
         revision.number,
@@ -311,21 +333,22 @@ fn is_repair(
     if revision.origin != RevisionOrigin::Deploy {
         return true;
     }
-    let mut before_mistake: Option<&ServiceSpec> = None;
+    // The specs before each loss that has not been undone, oldest first.
+    let mut before_losses: Vec<&ServiceSpec> = Vec::new();
     for earlier in tables.stack_revisions(&revision.stack) {
         if earlier.number < revision.number
             && earlier.state != RevisionState::Reverted
             && let Some(entry) = tables.entry_named(earlier.id, &present.name)
             && let (Some(before), Some(after)) = (entry.before.as_deref(), entry.after.as_deref())
         {
-            if before_mistake.is_some_and(|good| !is_loss(good, after)) {
-                before_mistake = None;
+            if let Some(restored) = before_losses.iter().position(|good| !is_loss(good, after)) {
+                before_losses.truncate(restored);
             } else if is_loss(before, after) {
-                before_mistake = Some(before);
+                before_losses.push(before);
             }
         }
     }
-    before_mistake.is_some_and(|good| !is_loss(good, present))
+    before_losses.iter().any(|good| !is_loss(good, present))
 }
 
 fn of_weaker_copies(tables: &Tables, before: &ServiceSpec, service: &Service, now: Timestamp) -> Option<Problem> {

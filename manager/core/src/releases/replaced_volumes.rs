@@ -65,12 +65,13 @@ pub(crate) fn replaced_volumes(before: &ServiceSpec, after: &ServiceSpec) -> Vec
     changes
 }
 
-/// Returns whether the text has a clause of [`replaced_volumes`] by which the service has lost this mount's volume.
-pub(crate) fn tells_of_loss(text: &str, mount: &Mount) -> bool {
-    named_volume(mount).is_some_and(|name| {
-        text.contains(&format!(" in place of {name}, "))
-            || text.contains(&format!("no longer gets the volume {name} at "))
-    })
+/// Returns the volume that a service has lost at this path, if the text has a clause of [`replaced_volumes`] about it.
+pub(crate) fn volume_lost_at<'a>(text: &'a str, target: &str) -> Option<&'a str> {
+    if let Some((_, rest)) = text.split_once(&format!(" at {target} in place of ")) {
+        return rest.split(',').next();
+    }
+    let (start, _) = text.split_once(&format!(" at {target}, "))?;
+    start.rsplit(' ').next()
 }
 
 /// Returns the command that gives the service its earlier volumes again, whatever updates follow. Returns `None` if
@@ -95,7 +96,7 @@ pub(crate) fn remount_command(before: &ServiceSpec, after: &ServiceSpec) -> Opti
     is_enough.then(|| format!("shoal service update{flags} {}", after.name))
 }
 
-fn volume_name(mount: &Mount) -> Option<&str> {
+pub(crate) fn volume_name(mount: &Mount) -> Option<&str> {
     let MountKind::Volume { source, .. } = &mount.kind else {
         return None;
     };

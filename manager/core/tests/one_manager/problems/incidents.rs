@@ -126,6 +126,10 @@ fn an_update_that_takes_a_volume_away_gives_one_message_and_its_repair_none() {
     let mistype_again = |spec: &mut ServiceSpec| name_volume(spec, "dat");
     let causes = warnings_after(60, &[mistype, mistype_again, correct]);
     assert_eq!(causes.len(), 2, "{causes:#?}");
+    let names_first = |cause: &String| cause.contains("Before an earlier update, it had the volume data");
+    assert!(causes.iter().any(names_first), "{causes:#?}");
+    let causes = warnings_after(60, &[mistype, mistype_again, correct, mistype]);
+    assert_eq!(causes.len(), 3, "{causes:#?}");
 
     let add_uploads = |spec: &mut ServiceSpec| {
         let uploads = Mount::new(spec.task.container.mounts[0].kind.clone(), "/uploads");
@@ -141,25 +145,30 @@ fn an_update_that_takes_a_volume_away_gives_one_message_and_its_repair_none() {
     assert_eq!(causes.len(), 2, "{causes:#?}");
     let is_about_uploads = |cause: &String| cause.contains("volume uploads") && !cause.contains("dta");
     assert!(causes.iter().any(is_about_uploads), "{causes:#?}");
+
+    let drop_data = |spec: &mut ServiceSpec| drop(spec.task.container.mounts.remove(0));
+    let causes = warnings_after(60, &[add_uploads, drop_data, correct]);
+    assert_eq!(causes.len(), 2, "a repair at the wrong path hides uploads: {causes:#?}");
 }
 
 #[test]
-fn a_release_that_ends_before_its_update_announces_a_lost_volume_once() {
+fn a_release_that_ends_before_its_update_announces_each_lost_volume_once() {
     let mut swarm = Swarm::new();
     let mut spec = with_volume(on_manager(in_stack("shop", "db", service("db", 1))));
     let policy = ReleasePolicy {
         is_compose: true,
         ..ReleasePolicy::default()
     };
-    for name in ["data", "dta", "data"] {
+    for name in ["data", "dta", "dat", "data"] {
         name_volume(&mut spec, name);
         swarm.release_with(spec.clone(), policy);
         swarm.wait(60);
     }
     let mut events = swarm.records(true);
     events.retain(|event| event.problem.severity == Severity::Warning);
-    assert_eq!(events.len(), 1, "{events:#?}");
-    assert!(events[0].problem.cause.starts_with("Since revision 2"), "{events:#?}");
+    let mut openings: Vec<_> = events.iter().map(|event| &event.problem.cause[..16]).collect();
+    openings.sort_unstable();
+    assert_eq!(openings, ["Since revision 2", "Since revision 3"]);
 }
 
 #[test]
