@@ -586,8 +586,33 @@ fn first_unproven_revision<'a>(
             fallback: None,
         });
     }
-    let oldest = culprits.pop()?;
-    let Some(mut likeliest) = likeliest.and_then(|index| culprits.into_iter().nth(index)) else {
+    choose_culprit(service, culprits, likeliest, since, differs)
+}
+
+/// Returns the first suspect, with the second as its fallback. The newest of the `culprits` comes first.
+fn choose_culprit<'a>(
+    service: &Service,
+    mut culprits: Vec<Culprit<'a>>,
+    likeliest: Option<usize>,
+    since: Timestamp,
+    differs: Differs,
+) -> Option<Culprit<'a>> {
+    let mut oldest = culprits.pop()?;
+    let Some(index) = likeliest else {
+        // Only a stack's rollback keeps its target once the first one has been run.
+        let rolls_stack_back = |culprit: &Culprit<'_>| culprit.fix.contains("`shoal stack rollback ");
+        if let Some(last) = culprits.iter().find(|later| later.at <= since)
+            && rolls_stack_back(&oldest)
+            && rolls_stack_back(last)
+        {
+            oldest.fallback = Some(format!(
+                "If that release has worked, or the failure stays, suspect {}, which followed it at once. {}",
+                last.name, last.fix
+            ));
+        }
+        return Some(oldest);
+    };
+    let Some(mut likeliest) = culprits.into_iter().nth(index) else {
         return Some(oldest);
     };
     // The failing release may itself have returned to the spec before the older suspect.

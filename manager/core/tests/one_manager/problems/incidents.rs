@@ -172,6 +172,20 @@ fn a_release_that_ends_before_its_update_announces_each_lost_volume_once() {
 }
 
 #[test]
+fn the_second_of_two_quick_releases_is_a_suspect_too() {
+    let mut swarm = Swarm::new();
+    for (image, seconds) in [("web:1", 1000), ("web:2", 60), ("web:3", 20)] {
+        swarm.release(with_routes(&[SITE], in_stack("shop", "web", service(image, 1))), false);
+        swarm.wait(seconds);
+    }
+    swarm.fail_routes(&[SITE]);
+    expect(&mut swarm, "This began after revision 2", "shoal stack rollback shop 1");
+    let fix = &swarm.announced()[0].problem.fix;
+    assert!(fix.contains("suspect revision 3"), "{fix}");
+    assert!(fix.contains("`shoal stack rollback shop 2`"), "{fix}");
+}
+
+#[test]
 fn a_hung_run_is_reported_and_replaced() {
     let mut swarm = Swarm::new();
     swarm.create(job("hang"));
