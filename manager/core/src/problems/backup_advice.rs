@@ -186,9 +186,10 @@ fn for_waiting_command(record: &BackupRecord) -> String {
 fn for_failed_command(record: &BackupRecord) -> String {
     format!(
         "`shoal backup status {}` shows the command's output. If the service's port, users, variables, tables or paths \
-         have changed, adapt the command in that label, and deploy it. If it waits for a lock, end the session that \
-         holds that. Otherwise repair what the output reports, such as a setting, a privilege or an expired key. \
-         {SEE_USER_COMMANDS}",
+         have changed, adapt the command in that label, and deploy it. If its server now requires a password, set \
+         REDISCLI_AUTH, PGPASSWORD or MYSQL_PWD in the command, from a secret's file. If it waits for a lock, end the \
+         session that holds that. Otherwise repair what the output reports, such as a setting, a privilege or an \
+         expired key. {SEE_USER_COMMANDS}",
         record.subject()
     )
 }
