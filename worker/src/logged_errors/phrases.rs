@@ -694,6 +694,7 @@ const PHRASES: &[(LoggedError, &[&str])] = &[
             "[crit] *failed (2: no such file",
             "no such file or directory @ ",
             "java.nio.file.nosuchfileexception",
+            "too many levels of symbolic links",
         ],
     ),
     (

@@ -590,8 +590,8 @@ fn for_missing_file(spec: &ServiceSpec) -> String {
     let on_host = paths_on_node(spec);
     format!(
         "if the path that the log names is in a mount, put the file or its directory back there, with its earlier \
-         owner{on_host}; if it is there, as after a switch of a link, or was deleted in the container, replace the task \
-         with {}; if the image lacks it, correct the image",
+         owner, or correct a symbolic link that leads to it{on_host}; if it is there, as after a switch of a link, or was \
+         deleted in the container, replace the task with {}; if the image lacks it, correct the image",
         fresh_container(spec)
     )
 }

@@ -295,6 +295,10 @@ fn a_vague_phrase_yields_to_a_precise_one() {
             "psycopg2.errors.TooManyColumns: tables can have at most 1600 columns",
             Some(LoggedError::FullTable),
         ),
+        (
+            r#"open() "/srv/current/a.html" failed (40: Too many levels of symbolic links)"#,
+            Some(LoggedError::MissingFile),
+        ),
         (r#"FATAL:  invalid value for parameter "TimeZone": "Europe/Kyev""#, None),
     ] {
         assert_eq!(recognize(line), error, "{line}");
