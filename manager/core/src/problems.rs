@@ -26,6 +26,7 @@ mod last_failure;
 mod lost_hosts;
 mod lost_pages;
 mod lost_protection;
+mod lost_volumes;
 mod nodes;
 mod other_changes;
 mod pauses;
