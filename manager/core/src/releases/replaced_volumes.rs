@@ -68,7 +68,8 @@ pub(crate) fn replaced_volumes(before: &ServiceSpec, after: &ServiceSpec) -> Vec
 /// Returns the volume that a service has lost at this path, if the text has a clause of [`replaced_volumes`] about it.
 pub(crate) fn volume_lost_at<'a>(text: &'a str, target: &str) -> Option<&'a str> {
     if let Some((_, rest)) = text.split_once(&format!(" at {target} in place of ")) {
-        return rest.split(',').next();
+        // The clause for a volume that has moved has a path there.
+        return rest.split(',').next().filter(|name| !name.starts_with('/'));
     }
     let (start, _) = text.split_once(&format!(" at {target}, "))?;
     start.rsplit(' ').next()
@@ -119,6 +120,24 @@ mod tests {
     use shoal_syntax::label::ANONYMOUS;
 
     use super::*;
+
+    #[test]
+    fn a_volume_that_has_moved_is_not_lost_at_its_new_path() {
+        let with_volume = |source: &str, target: &str| {
+            let kind = MountKind::Volume {
+                source: source.to_owned(),
+                options: VolumeOptions::default(),
+            };
+            let mut spec = ServiceSpec::default();
+            spec.task.container.mounts.push(Mount::new(kind, target));
+            spec
+        };
+        let before = with_volume("rows", "/data");
+        let renamed = replaced_volumes(&before, &with_volume("other", "/data")).concat();
+        assert_eq!(volume_lost_at(&renamed, "/data"), Some("rows"));
+        let moved = replaced_volumes(&before, &with_volume("rows", "/new")).concat();
+        assert_eq!(volume_lost_at(&moved, "/new"), None);
+    }
 
     #[test]
     fn an_anonymous_volume_counts_unless_it_is_renewed() {
