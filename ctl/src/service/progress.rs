@@ -35,7 +35,8 @@ pub(crate) struct ServicePoll {
 pub(crate) enum Goal {
     /// Reach the spec that was sent.
     Update,
-    /// Like `Update`, and the run of a scheduled job that it starts must succeed. It has the sent `ForceUpdate`.
+    /// Like `Update`, and the run of a scheduled job that it starts must succeed. The value is the `ForceUpdate`
+    /// counter of the spec that was sent.
     ForcedRun(u64),
     /// Like `Update`, without the monitor period.
     Start,
@@ -63,7 +64,7 @@ impl Goal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Wait,
-    /// The forced run goes on, and the job's other tasks are no evidence about it.
+    /// The forced run is still in progress. The results of the job's other runs must be ignored.
     AwaitsRun,
     Converged,
     JobComplete,
